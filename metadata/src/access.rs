@@ -1,4 +1,7 @@
-//! Decides what a caller may do. Only this module and [`Requester`] evaluate grants.
+//! Decides what a caller may do, from the grants that [`Requester`] evaluates.
+//!
+//! Queries, and the rules for buckets, credentials, snapshots and mirrors, are functions in the
+//! folders of those subjects. They take an [`Access`].
 //!
 //! An [`Access`] is one caller in one view of the state. A log entry is checked in the state to
 //! which it is applied, and a query in the state that it reads. So no change can come between a
@@ -11,45 +14,16 @@
 //! Deliberately absent: grants that deny, grants on files, and any use of the mode bits and owners
 //! of inodes.
 
-pub mod acceptance;
+mod acceptance;
 mod addition;
-pub mod bucket;
-pub mod bucket_mode;
-pub mod bucket_setting;
-pub mod change;
-pub mod console;
-pub mod credential;
-mod effective;
-pub mod grant;
-pub mod group_map;
-pub mod key;
-mod listing;
-mod location;
-mod lock;
-pub mod lost_claim;
-mod lost_files;
-mod lost_lock;
-pub mod mirror;
-pub mod mirror_key;
-mod mirror_setup;
-pub mod mirrored_directory;
-mod mirrored_object;
+pub mod caller;
+mod change;
+mod concealment;
+pub mod lock;
 mod object;
-mod past;
 mod permit;
-mod query;
-mod reference;
-mod reserved_name;
-pub mod revoked_access;
-pub mod sign_on;
-pub mod signer;
-mod snapshot;
 mod upload;
-mod usage;
-pub mod user;
 mod way;
-mod withdrawal;
-mod writer;
 
 pub use permit::Permit;
 pub use way::GrantPaths;
@@ -63,13 +37,13 @@ use crate::record::Caller;
 use crate::state::Transaction;
 use crate::table::{MetadataError, ReadScope, StateError, StateReader};
 use crate::tree::path;
+use caller::SignerRights;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{FilePath, FileTarget, OBSERVERS, Revoked, Right, Rights};
 use dfs_core::types::id::{InodeId, MountId, Revision, Role};
 use dfs_core::types::name::{FileName, NameBytes};
-use signer::SignerRights;
 
-/// One caller's access to one view of the state. Its public methods answer client queries.
+/// One caller's access to one view of the state. Every client query takes one.
 pub struct Access<'v> {
     pub(super) view: &'v dyn StateReader,
     pub(super) requester: Requester,
@@ -77,27 +51,12 @@ pub struct Access<'v> {
     pub(super) mount: Option<MountId>,
 }
 
-/// Returns the user whose rights a caller has, and their limits. Fails if its key or session has ended.
-pub(super) fn rights_of(
-    view: &dyn StateReader,
-    caller: &Caller,
-    rules: Rules,
-) -> Result<SignerRights, MetadataError> {
-    match caller {
-        Caller::Signed { signer, .. } => signer::resolve(view, signer, rules),
-        Caller::Console { name, is_admin, key } => {
-            console::check_session(view, name, *key, *is_admin).map(|()| SignerRights::of(name))
-        }
-        _ => Ok(SignerRights::of(caller.name())),
-    }
-}
-
 /// The result of following a path as far as it exists.
-struct PathWalk {
+pub(super) struct PathWalk {
     /// The directory at the end of the path, if it exists.
-    directory: Option<InodeId>,
+    pub(super) directory: Option<InodeId>,
     /// The caller's rights in the deepest existing directory on the path.
-    rights: Rights,
+    pub(super) rights: Rights,
 }
 
 impl<'v> Access<'v> {
@@ -124,7 +83,7 @@ impl<'v> Access<'v> {
         caller: &Caller,
         rules: Rules,
     ) -> Result<Access<'v>, MetadataError> {
-        let SignerRights { user, scope, .. } = rights_of(view, caller, rules)?;
+        let SignerRights { user, scope, .. } = caller::rights_of(view, caller, rules)?;
         if *caller != Caller::Cluster && revocation::is_revoked(view, &Revoked::User(user.clone()))?
         {
             return Err(Refusal::Revoked.into());
@@ -139,7 +98,7 @@ impl<'v> Access<'v> {
             return Err(refusal.into());
         }
         if caller.is_privileged() && *caller != Caller::Cluster {
-            user::check_enabled(view, &user)?;
+            caller::check_enabled(view, &user)?;
         }
 
         // A "signed" request is one that came through an S3 gateway.
@@ -147,7 +106,7 @@ impl<'v> Access<'v> {
         Ok(Access::with(view, Requester { scope, ..requester.signed(is_signed) }))
     }
 
-    fn with(view: &'v dyn StateReader, requester: Requester) -> Access<'v> {
+    pub(super) fn with(view: &'v dyn StateReader, requester: Requester) -> Access<'v> {
         Access { view, requester, mount: None }
     }
 
@@ -184,7 +143,7 @@ impl<'v> Access<'v> {
     }
 
     /// Returns true for administrators, hosts and members of the observers group.
-    fn is_observer(&self) -> bool {
+    pub(super) fn is_observer(&self) -> bool {
         // A host's user name has the form `host/<name>`.
         let is_host =
             self.requester.user.split_once('/').is_some_and(|(role, _)| role == Role::Host.word());
@@ -278,7 +237,11 @@ impl<'v> Access<'v> {
         self.permit_for(Use::of(target), target)
     }
 
-    fn permit_for(&self, usage: Use, target: &FileTarget) -> Result<Permit, MetadataError> {
+    pub(super) fn permit_for(
+        &self,
+        usage: Use,
+        target: &FileTarget,
+    ) -> Result<Permit, MetadataError> {
         if self.requester.is_privileged {
             return Ok(Permit::ALL);
         }
@@ -316,7 +279,7 @@ impl<'v> Access<'v> {
     }
 
     /// Returns what the caller may do with an inode, or `None` if it does not exist.
-    fn on_inode(&self, usage: Use, id: InodeId) -> Result<Option<Permit>, StateError> {
+    pub(super) fn on_inode(&self, usage: Use, id: InodeId) -> Result<Option<Permit>, StateError> {
         let Some(record) = inodes::get(self.view, id)? else { return Ok(None) };
         let first_link_rights = self.requester.at_first_name(self.view, id, &record)?;
 
@@ -417,7 +380,7 @@ impl<'v> Access<'v> {
     }
 
     /// Returns the rights of the caller's user in the deepest existing directory on `path`.
-    fn rights_at(&self, start: InodeId, path: &[u8]) -> Result<Rights, MetadataError> {
+    pub(super) fn rights_at(&self, start: InodeId, path: &[u8]) -> Result<Rights, MetadataError> {
         if self.requester.is_privileged {
             Ok(Rights::ALL)
         } else {
@@ -428,7 +391,7 @@ impl<'v> Access<'v> {
     /// Follows `path` from `start`, and accumulates the caller's rights along it.
     ///
     /// The path may be empty, or end with a slash.
-    fn descend(&self, start: InodeId, path: &[u8]) -> Result<PathWalk, MetadataError> {
+    pub(super) fn descend(&self, start: InodeId, path: &[u8]) -> Result<PathWalk, MetadataError> {
         path::check_start(self.view, start)?;
 
         let mut directory = start;
@@ -450,7 +413,7 @@ impl<'v> Access<'v> {
     /// Builds the error for a path below `start` on which the caller lacks `right`.
     ///
     /// It reads nothing below `start`, so the error cannot reveal whether the path exists.
-    fn deny(&self, start: InodeId, name: &[u8], right: Right) -> MetadataError {
+    pub(super) fn deny(&self, start: InodeId, name: &[u8], right: Right) -> MetadataError {
         // A caller without rights must not be able to recall a delegation.
         self.view.note_scope(ReadScope::NoLiveFiles);
 
@@ -489,9 +452,33 @@ impl<'v> Access<'v> {
             _ => Ok((&FileName::of_nameless(id)).into()),
         }
     }
+
+    /// Returns true if the request comes through an S3 gateway.
+    pub(crate) fn is_signed(&self) -> bool {
+        self.requester.is_signed()
+    }
+
+    /// Checks that the caller may see a file or directory.
+    ///
+    /// The caller needs any right on the target, or a grant below it. A hidden path is refused, and
+    /// a hidden id returns `None`.
+    pub(crate) fn check_visible(
+        &self,
+        target: &FileTarget,
+    ) -> Result<Option<Permit>, MetadataError> {
+        let permit = self.permit(target)?;
+        if !permit.rights.is_empty() || self.leads_to_grant(target)? {
+            return Ok(Some(permit));
+        }
+
+        match target {
+            FileTarget::Path(path) => Err(self.deny(path.start, path.name.as_bytes(), Right::Read)),
+            FileTarget::Inode(_) | FileTarget::Revision(_) => Ok(None),
+        }
+    }
 }
 
 /// Returns a name or prefix up to and including its last slash.
-fn directory_of(name: &[u8]) -> &[u8] {
+pub(super) fn directory_of(name: &[u8]) -> &[u8] {
     &name[..name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1)]
 }

@@ -1,14 +1,8 @@
 //! The cluster itself: its settings, storage nodes, history, events and executed requests.
 
-pub mod access_key;
-pub mod admission;
 pub mod allotment;
 pub mod event;
-pub mod expiry;
 pub mod history;
-pub mod host;
-pub mod invitation;
-pub mod issuer;
 pub mod lease_holder;
 pub mod membership;
 pub mod origin;
@@ -17,6 +11,8 @@ pub mod query;
 pub mod request;
 pub mod returned_lists;
 pub mod revocation;
+pub mod secret;
 pub mod storage_nodes;
 pub mod unlisted;
 pub mod upgrade;
+pub mod withdrawal;

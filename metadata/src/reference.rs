@@ -4,3 +4,4 @@ pub mod abandon;
 pub mod blobs;
 pub mod copies;
 pub mod listing;
+pub mod query;

@@ -180,7 +180,7 @@ impl Leader {
 
     /// Opens an upload and places its first group.
     pub fn create(&mut self, request: CreateBlob) -> Result<CreatedBlob, Refusal> {
-        let upload = match self.read(|access| access.creation_state(&request))? {
+        let upload = match self.read(|access| meta::creation_state(access, &request))? {
             PlacementNeed::Done(upload) => upload,
             PlacementNeed::Needed(meta::NodeNeed { replication, write_quorum, .. }) => {
                 let nodes = self.choose(replication, write_quorum, &[]);
@@ -198,7 +198,7 @@ impl Leader {
     /// Places a small blob without opening an upload.
     pub fn prepare(&mut self, request: &PrepareBlob) -> Result<PreparedBlob, Refusal> {
         let meta::NodeNeed { replication, write_quorum: quorum, .. } =
-            self.read(|access| access.preparation_state(request))?;
+            self.read(|access| meta::preparation_state(access, request))?;
         let blob = BlobId { number: self.next_small_blob, random: RANDOM };
         self.next_small_blob.0 += 1;
 
@@ -213,7 +213,7 @@ impl Leader {
 
     /// Records the request's chunk reports, and places the group under the requested epoch.
     pub fn allocate(&mut self, request: AllocateGroup) -> Result<GroupPlacement, Refusal> {
-        let allocation = match self.read(|access| access.allocation_state(&request))? {
+        let allocation = match self.read(|access| meta::allocation_state(access, &request))? {
             PlacementNeed::Done(allocation) => allocation,
             PlacementNeed::Needed(meta::NodeNeed { replication, write_quorum, .. }) => {
                 let nodes = self.choose(replication, write_quorum, &request.excluded);
@@ -227,7 +227,7 @@ impl Leader {
     /// Hands an interrupted upload to the caller, if there is one.
     pub fn resume(&mut self, request: ResumeUpload) -> Result<FoundUpload, Refusal> {
         let command = TakeOverUpload::from(request);
-        if let Some(reply) = self.read(|access| access.resumption_state(&command))? {
+        if let Some(reply) = self.read(|access| meta::resumption_state(access, &command))? {
             return Ok(reply);
         }
 
@@ -237,7 +237,7 @@ impl Leader {
 
     /// Returns one page of an open upload's placements and reported chunks.
     pub fn locate_upload(&self, request: &LocateUpload) -> Result<UploadPage, Refusal> {
-        let groups = self.read(|access| access.locate_upload(request))?;
+        let groups = self.read(|access| meta::locate_upload(access, request))?;
         let with_addresses = |OpenGroup { allocation, chunks }| UploadGroup {
             placement: self.placement(allocation),
             chunks,
@@ -265,18 +265,18 @@ impl Leader {
     /// Looks up a file or directory, and locates the chunks of a file that has only one group.
     pub fn open(&self, target: &FileTarget) -> Result<OpenedEntry, Refusal> {
         let (FoundEntry { entry, rights, is_sealed, is_read_only }, groups) =
-            self.read(|access| access.open_entry(target))?;
+            self.read(|access| meta::open_entry(access, target))?;
         Ok(OpenedEntry { entry, rights, is_sealed, is_read_only, locations: self.page(groups) })
     }
 
     /// Returns one page of a committed blob's chunk locations.
     pub fn locate(&self, request: &LocateGroups) -> Result<GroupPage, Refusal> {
-        Ok(self.page(self.read(|access| access.locate(request))?))
+        Ok(self.page(self.read(|access| meta::locate(access, request))?))
     }
 
     /// Returns the locations of several blobs' first groups.
     pub fn locate_blobs(&self, request: &LocateBlobs) -> Result<Vec<LocatedBlob>, Refusal> {
-        let blobs = self.read(|access| access.locate_blobs(request))?.into_iter();
+        let blobs = self.read(|access| meta::locate_blobs(access, request))?.into_iter();
         Ok(blobs.map(|(blob, groups)| LocatedBlob { blob, locations: self.page(groups) }).collect())
     }
 

@@ -6,6 +6,7 @@ use dfs_core::types::id::{Epoch, NodeId};
 use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::{NodeAddress, Request};
+use dfs_metadata as meta;
 use dfs_transport::endpoint::{Dispatch, InboundRequest};
 use dfs_transport::world::World;
 use parking_lot::Mutex;
@@ -214,7 +215,7 @@ impl State {
             cluster: self.leader.now(),
             wall: Default::default(),
         };
-        let page = self.leader.read(|access| access.list_deleted(now, request));
+        let page = self.leader.read(|access| meta::list_deleted(access, now, request));
 
         if let Some(time) = stall {
             self.leader.pass_time(time);
@@ -286,13 +287,13 @@ impl Dispatch for Member {
                     let request = LocateGroups { limit: request.limit.min(PAGE_MAX), ..request };
                     state.leader.locate(&request)
                 },
-                StatFile => state.leader.read(|access| access.stat(&request.target)),
-                FindEntry => state.leader.read(|access| access.find_entry(&request.target)),
-                ShowGrants => state.leader.read(|access| access.show_grants(&request)),
-                ListExtents => state.leader.read(|access| access.list_extents(&request)),
+                StatFile => state.leader.read(|access| meta::stat(access, &request.target)),
+                FindEntry => state.leader.read(|access| meta::find_entry(access, &request.target)),
+                ShowGrants => state.leader.read(|access| meta::show_grants(access, &request)),
+                ListExtents => state.leader.read(|access| meta::list_extents(access, &request)),
                 ListFiles => {
                     let request = ListFiles { limit: request.limit.min(PAGE_MAX), ..request };
-                    state.leader.read(|access| access.list(&request))
+                    state.leader.read(|access| meta::list(access, &request))
                 },
                 ListDeleted => {
                     let request = ListDeleted { limit: request.limit.min(PAGE_MAX), ..request };

@@ -1,38 +1,13 @@
-//! Accepts and confirms users' buckets, and refuses native writes to the others.
+//! Decides who may accept a user's bucket, and refuses native writes to an unaccepted one.
 //!
 //! [`inode::acceptance`](crate::inode::acceptance) explains the rule.
 
 use super::{Access, Permit};
 use crate::inode::acceptance;
-use crate::state::{BUCKETS, Transaction, UNCONFIRMED_BUCKETS};
 use crate::table::{MetadataError, StateError};
 use crate::tree::path;
 use dfs_core::model::{AcceptBucket, BucketRefusal, FilePath, FileTarget, UploadTarget};
 use dfs_core::types::id::InodeId;
-
-/// Executes [`AcceptBucket`]. Returns the owner if the request has changed anything.
-pub fn accept(
-    tx: &mut Transaction<'_>,
-    request: &AcceptBucket,
-) -> Result<Option<String>, MetadataError> {
-    let directory = path::directory_in(&tx.state, InodeId::ROOT, request.name.as_bytes())?
-        .ok_or(BucketRefusal::NoSuchBucket)?;
-    let Some(mut record) = tx.get(UNCONFIRMED_BUCKETS, directory)? else {
-        let is_bucket = BUCKETS.contains(&tx.state, directory)?;
-        return if is_bucket { Ok(None) } else { Err(BucketRefusal::NoSuchBucket.into()) };
-    };
-
-    if request.for_everyone {
-        acceptance::forget(tx, directory)?;
-    } else if record.admits(&tx.request.user) {
-        return Ok(None);
-    } else if record.accept(tx.request.user.clone()) {
-        tx.put(UNCONFIRMED_BUCKETS, directory, &record);
-    } else {
-        return Err(BucketRefusal::TooManyAcceptances.into());
-    }
-    Ok(Some(record.owner))
-}
 
 impl Access<'_> {
     /// Checks that the caller can see the bucket. Only an administrator accepts it for everyone.
@@ -70,7 +45,7 @@ impl Access<'_> {
     }
 
     /// Returns true if the caller cannot write to the target before it has accepted its bucket.
-    pub(super) fn must_accept(&self, target: &FileTarget) -> Result<bool, StateError> {
+    pub(crate) fn must_accept(&self, target: &FileTarget) -> Result<bool, StateError> {
         Ok(acceptance::may_be_needed(self.view, &self.requester)?
             && acceptance::refusing_bucket(self.view, &self.requester, self.place_of(target)?)?
                 .is_some())

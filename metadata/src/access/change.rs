@@ -7,8 +7,10 @@
 use super::{Access, Permit, directory_of};
 use crate::cluster::upgrade;
 use crate::inode::history::Use;
+use crate::inode::past_file::PastFile;
+use crate::inode::past_view::Snapshot;
 use crate::inode::requester::Rules;
-use crate::inode::{inodes, mark};
+use crate::inode::{fence, inodes, mark};
 use crate::record::EntryTarget;
 use crate::table::MetadataError;
 use crate::tree::path::{self, NameLookup};
@@ -16,7 +18,7 @@ use crate::tree::{class, replication};
 use dfs_core::format::FormatLevel;
 use dfs_core::model::{
     ApplyClass, DeleteFiles, ExchangeNames, FilePath, FileTarget, MakeLink, MoveName, Purge,
-    RemoveDirectory, Right, SetReplication,
+    RemoveDirectory, Right, SetReplication, TargetRole,
 };
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::NameBytes;
@@ -167,5 +169,27 @@ impl Access<'_> {
         }
 
         self.require(&request.target, Right::Manage)
+    }
+
+    /// Returns the target above `path`, if the caller runs its rounds and may move marks there.
+    ///
+    /// [`fence::settle`] refuses the change later unless it has the session of the open round.
+    fn own_target_above(
+        &self,
+        path: &FilePath,
+    ) -> Result<Option<(InodeId, TargetRole)>, MetadataError> {
+        let target = fence::target_above(self.view, path::last_directory(self.view, path)?)?;
+        Ok(target.filter(|(_, role)| role.user == self.requester.user))
+    }
+
+    /// Returns true if the caller's mirror links an inode that its checkpoint has.
+    ///
+    /// An older directory must stay in the trash: nobody could revoke its grants there.
+    fn restores_checkpoint(&self, request: &MakeLink) -> Result<bool, MetadataError> {
+        let Some((root, role)) = self.own_target_above(&request.path)? else { return Ok(false) };
+        let Some(checkpoint) = role.checkpoint else { return Ok(false) };
+
+        let snapshot = Snapshot { root, number: checkpoint.number };
+        Ok(PastFile::read(self.view, snapshot, request.inode)?.is_some())
     }
 }

@@ -1,38 +1,35 @@
-//! Answers queries about objects, and decides who may change them.
+//! Decides who may read and change objects.
 //!
 //! The rights on an object are those on its directory.
 
-use super::{Access, Permit};
-use crate::commit::multipart;
+use super::{Access, Permit, directory_of};
+use crate::inode::bucket;
 use crate::inode::requester::Rules;
-use crate::inode::{bucket, description};
-use crate::object::listing;
-use crate::object::version_scope::VersionScope;
-use crate::state::{BUCKETS, MULTIPARTS, PARTS, VERSION_PARTS};
+use crate::state::MULTIPARTS;
 use crate::table::MetadataError;
-use crate::tree::object;
 use crate::tree::path::{self, NameLookup};
-use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BucketInfo, BucketRefusal, ChangeObject, CompleteMultipart, DeleteObjects, EtagPattern,
-    ExtendedAttributes, Multipart, ObjectChange, ObjectCondition, ObjectKey, ObjectLock,
-    PutDirectory, Right, Rights, Versioning,
+    FileTarget, Multipart, ObjectChange, ObjectCondition, ObjectKey, ObjectLock, PutDirectory,
+    Right, Rights,
 };
 use dfs_core::types::id::InodeId;
-use dfs_core::wire::metadata::{
-    GroupLocations, GroupPage, KeyPage, KeySelection, ListMultiparts, ListObjects, ListParts,
-    ListVersions, MultipartInfo, ObjectSummary, OpenObject, OpenedObject, PartPage,
-};
+use dfs_core::types::name::NameBytes;
+use dfs_core::wire::metadata::KeySelection;
 
 impl Access<'_> {
     /// Checks a right on an object's directory, and returns the bucket.
-    fn require_object(&self, key: &ObjectKey, right: Right) -> Result<BucketInfo, MetadataError> {
+    pub(crate) fn require_object(
+        &self,
+        key: &ObjectKey,
+        right: Right,
+    ) -> Result<BucketInfo, MetadataError> {
         self.require_in_bucket(key.bucket, &key.text(), right)
     }
 
     /// Checks that the caller has `right` on the selected keys, and returns the bucket.
-    pub(super) fn require_object_keys(
+    pub(crate) fn require_object_keys(
         &self,
         keys: &KeySelection,
         right: Right,
@@ -185,172 +182,31 @@ impl Access<'_> {
         result
     }
 
-    /// Returns a version of an object.
+    /// Checks a right on a key or prefix in a bucket, and returns the bucket.
     ///
-    /// Also returns its chunk locations, if the request asks for them and they fit in one group.
-    ///
-    /// # Errors
-    /// The caller may not read it, or it does not exist.
-    pub fn open_object(
+    /// The empty prefix stands for the bucket itself. A caller who cannot see the bucket is told
+    /// that it does not exist.
+    /// S3 gateway requests (`is_signed`) are denied openly, because S3 bucket names
+    /// are public.
+    pub(crate) fn require_in_bucket(
         &self,
-        request: &OpenObject,
-    ) -> Result<(OpenedObject, Vec<GroupLocations>), MetadataError> {
-        let OpenObject { key, version, parts, locates } = request;
-        let checkpoint = match version {
-            None => self.serving_checkpoint(key.bucket, &key.text(), Right::Read)?,
-            Some(_) => None,
-        };
-        let bucket = match checkpoint {
-            Some(_) => bucket::existing(self.view, key.bucket)?,
-            None if version.is_some() => self.require_object(key, Right::ReadHistory)?,
-            None => self.require_object(key, Right::Read)?,
-        };
-        let object_version = match checkpoint {
-            Some(checkpoint) => self.object_in_checkpoint(checkpoint, &bucket, key)?,
-            None => object::existing(self.view, &bucket, key, *version)?,
-        };
-        if version.is_some() {
-            let scope = VersionScope::of(
-                self.view,
-                &self.requester,
-                key.bucket,
-                &key.text(),
-                Right::ReadHistory,
-            )?;
-            if !scope.covers(&object_version) {
-                return Err(BucketRefusal::Denied.into());
-            }
-        }
-
-        let summary =
-            object_version.summary(&bucket, String::from_utf8_lossy(&key.text()).into_owned());
-        let (lock, upload) =
-            object_version.record().map_or_default(|record| (record.lock, record.upload));
-
-        // Only a version from a multipart upload has parts.
-        let parts = match object_version.bytes() {
-            Some(bytes) if upload.is_some() && parts.limit > 0 => {
-                let first_part = u32::from(parts.after) + 1;
-                let limit = usize::from(parts.limit).min(LIST_PAGE_MAX);
-                let rows = VERSION_PARTS
-                    .range((bytes.created, first_part)..=(bytes.created, u32::MAX))
-                    .rows(self.view, limit)?;
-                rows.into_iter().map(|(_, part)| part).collect()
-            }
-            _ => Vec::new(),
-        };
-
-        // Return the extended attributes separately, because a directory has them but no file.
-        let mut extended = ExtendedAttributes::default();
-        let mut file = None;
-        if let Some((id, mut record)) = object_version.inode {
-            extended = std::mem::take(&mut record.extended);
-            if record.version().is_some() {
-                file = Some(description::file(id, key.name.clone(), record)?);
-            }
-        }
-
-        // For an unfinished file, `file` is an old version, which the checkpoint does not contain.
-        if let (Some(file), Some(checkpoint)) = (&mut file, checkpoint)
-            && !*file.is_unfinished
+        id: InodeId,
+        key: &[u8],
+        right: Right,
+    ) -> Result<BucketInfo, MetadataError> {
+        let bucket = bucket::existing(self.view, id)?;
+        let rights = self.rights_on_name(id, key)?;
+        if rights.has(right) {
+            Ok(bucket)
+        } else if self.is_signed()
+            || !rights.is_empty()
+            || self.leads_to_grant(&FileTarget::Inode(id))?
         {
-            let revision = self.readable_revision(checkpoint, file.revision())?;
-            file.inode = revision.inode;
-            file.commit = revision.commit;
+            let name =
+                NameBytes::concat(&[bucket.name.as_str().as_bytes(), b"/", directory_of(key)]);
+            Err(self.requester.lacks(right, name.without_slash().into()).into())
+        } else {
+            Err(BucketRefusal::NoSuchBucket.into())
         }
-
-        let groups = match &file {
-            Some(file) if *locates => self.locate_single_group(file)?,
-            _ => Vec::new(),
-        };
-        let part_count = upload.map_or(0, |(_, count)| count);
-        let locations = GroupPage::default();
-        Ok((
-            OpenedObject { summary, bucket, extended, lock, file, part_count, parts, locations },
-            groups,
-        ))
-    }
-
-    /// Returns one page of the current objects.
-    ///
-    /// # Errors
-    /// There is no such bucket, or the caller may not list the directory of the prefix.
-    pub fn list_objects(
-        &self,
-        ListObjects { keys }: &ListObjects,
-    ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
-        self.list_complete_rounds(keys, Right::List, |view, bucket| {
-            Ok(listing::objects(view, bucket, keys)?)
-        })
-    }
-
-    /// Returns one page of all versions and delete markers.
-    ///
-    /// # Errors
-    /// There is no such bucket, or the caller may not list the prefix's directory.
-    pub fn list_versions(
-        &self,
-        request: &ListVersions,
-    ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
-        // With versioning, all that a mirror's round stores is a finished version that stays.
-        let keys = &request.keys;
-        let versioning = BUCKETS.get(self.view, keys.bucket)?.map(|bucket| bucket.versioning);
-        if versioning == Some(Versioning::Off) {
-            return self.list_complete_rounds(keys, Right::ListHistory, |view, bucket| {
-                listing::versions(view, bucket, &VersionScope::default(), request)
-            });
-        }
-
-        let bucket = self.require_object_keys(keys, Right::ListHistory)?;
-        let prefix = request.keys.prefix.as_bytes();
-        let scope = VersionScope::of(
-            self.view,
-            &self.requester,
-            bucket.directory,
-            prefix,
-            Right::ListHistory,
-        )?;
-        listing::versions(self.view, &bucket, &scope, request)
-    }
-
-    /// Returns one page of the open multipart uploads.
-    ///
-    /// # Errors
-    /// There is no such bucket, or the caller may not list the prefix's directory.
-    pub fn list_multiparts(
-        &self,
-        request: &ListMultiparts,
-    ) -> Result<KeyPage<MultipartInfo>, MetadataError> {
-        Ok(listing::multiparts(
-            self.view,
-            &self.require_object_keys(&request.keys, Right::List)?,
-            request,
-        )?)
-    }
-
-    /// Returns an open multipart upload with one page of its parts.
-    ///
-    /// # Errors
-    /// The upload is not the caller's, or there is no such upload.
-    pub fn list_parts(
-        &self,
-        ListParts { upload, parts }: &ListParts,
-    ) -> Result<PartPage, MetadataError> {
-        self.may_use_multipart(upload)?;
-        let key = String::from_utf8_lossy(&upload.key.text()).into_owned();
-        let info =
-            listing::describe_multipart(key, upload.id, multipart::existing(self.view, upload)?);
-
-        // Read one extra row to find out whether more parts follow.
-        let limit = usize::from(parts.limit).min(LIST_PAGE_MAX);
-        let rows = PARTS
-            .range((upload.id, u32::from(parts.after) + 1)..=(upload.id, u32::MAX))
-            .rows(self.view, limit + 1)?;
-
-        let mut parts = Vec::new();
-        for &((_, number), id) in rows.iter().take(limit) {
-            parts.push(multipart::read_part(self.view, number as u16, id)?.0);
-        }
-        Ok(PartPage { upload: info, parts, more: rows.len() > limit })
     }
 }

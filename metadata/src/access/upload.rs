@@ -4,11 +4,8 @@
 //! The commit decides where the bytes go, so it is checked again.
 
 use super::{Access, Permit};
-use crate::blob::allocation::{self, Allocation, NodeNeed, PlacementNeed};
 use crate::commit::checked::{CheckedCommit, CheckedUpload};
-use crate::commit::resume::{self, OpenGroup, TakeOverUpload};
-use crate::commit::upload::{self, CreatedUpload};
-use crate::commit::{admission, small_file};
+use crate::commit::{admission, upload};
 use crate::inode::history::Use;
 use crate::inode::past_file::PastFile;
 use crate::inode::{extent, inodes, mark, version};
@@ -25,105 +22,10 @@ use dfs_core::model::{
 use dfs_core::types::id::{BlobNumber, InodeId, Revision, UploadNonce};
 use dfs_core::types::name::FileName;
 use dfs_core::types::range::FileSpan;
-use dfs_core::wire::metadata::{
-    AllocateGroup, CheckUpload, CreateBlob, FoundUpload, LocateUpload, PrepareBlob,
-};
 use rangemap::RangeSet;
 use std::collections::BTreeMap;
 
 impl Access<'_> {
-    /// Returns whether the leader has to choose storage nodes before it opens an upload.
-    ///
-    /// # Errors
-    /// Fails if the command would be refused in the current state.
-    pub fn creation_state(
-        &self,
-        request: &CreateBlob,
-    ) -> Result<PlacementNeed<CreatedUpload>, MetadataError> {
-        self.may_open(request.nonce, &request.target, request.replication)?;
-        upload::creation_state(self.view, request)
-    }
-
-    /// Answers [`CheckUpload`]. Does not fail for a full trash, for which an upload waits.
-    ///
-    /// # Errors
-    /// Fails if the upload would be refused in the current state.
-    pub fn check_upload(&self, request: &CheckUpload) -> Result<(), MetadataError> {
-        let CheckUpload { target, size } = request;
-        self.may_upload(target, None)?;
-        upload::copies(self.view, target, None)?;
-        upload::whole_name(self.view, target)?;
-        upload::check_size(self.view, target, *size)?;
-
-        let charged_target = admission::ChargedTarget::find(self.view, target)?;
-        charged_target.check_quotas(self.view, *size).map_err(|error| self.conceal_error(error))
-    }
-
-    /// Returns the storage nodes that a small blob needs.
-    ///
-    /// # Errors
-    /// Fails if a commit to the target would fail now.
-    pub fn preparation_state(&self, request: &PrepareBlob) -> Result<NodeNeed, MetadataError> {
-        self.may_upload(&request.target, request.replication)?;
-        small_file::preparation_state(self.view, request).map_err(|error| self.conceal_error(error))
-    }
-
-    /// Returns true if a small file's target needs a replication factor other than
-    /// `prepared_copies`.
-    ///
-    /// Returns false if the commit would be refused anyway, so that the caller learns nothing about
-    /// a target on which it has no rights.
-    ///
-    /// # Errors
-    /// The state cannot be read.
-    pub fn needs_other_copies(
-        &self,
-        commit: &CheckedCommit,
-        prepared_copies: u8,
-    ) -> Result<bool, MetadataError> {
-        match self.may_commit(commit).and_then(|_| small_file::copies_of_target(self.view, commit))
-        {
-            Ok(needed_copies) => Ok(needed_copies != prepared_copies),
-            Err(MetadataError::Refused(_)) => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Returns whether the leader has to choose storage nodes for a group of an upload.
-    ///
-    /// # Errors
-    /// Fails if the command would be refused in the current state.
-    pub fn allocation_state(
-        &self,
-        request: &AllocateGroup,
-    ) -> Result<PlacementNeed<Allocation>, MetadataError> {
-        self.may_continue(request.nonce)?;
-        allocation::allocation_state(self.view, request)
-    }
-
-    /// Answers a request to resume an upload, if that is possible without a log entry.
-    ///
-    /// Returns `None` if there is an upload to take over. The leader must then propose the command.
-    ///
-    /// # Errors
-    /// Fails if the command would be refused in the current state.
-    pub fn resumption_state(
-        &self,
-        request: &TakeOverUpload,
-    ) -> Result<Option<FoundUpload>, MetadataError> {
-        self.may_open(request.nonce, &request.target, request.replication)?;
-        resume::resumption_state(self.view, &self.requester.user, request)
-    }
-
-    /// Returns the progress of an open upload, for consecutive groups of chunks.
-    ///
-    /// # Errors
-    /// [`Refusal::UploadGone`] if the caller does not own the upload.
-    pub fn locate_upload(&self, request: &LocateUpload) -> Result<Vec<OpenGroup>, MetadataError> {
-        self.may_continue(request.nonce)?;
-        resume::locate_upload(self.view, request)
-    }
-
     /// Checks that the caller may open or resume an upload.
     pub(crate) fn may_open(
         &self,
@@ -138,7 +40,7 @@ impl Access<'_> {
     }
 
     /// Checks that the caller may upload to `target` with the replication factor `copies`.
-    fn may_upload(
+    pub(crate) fn may_upload(
         &self,
         target: &UploadTarget,
         copies: Option<u8>,

@@ -2,7 +2,7 @@
 //!
 //! The caller needs no right to see these directories, but sees them only as bare directories.
 
-use super::Access;
+use super::{Access, directory_of};
 use crate::inode::{grants, inodes, public_access};
 use crate::record::Link;
 use crate::table::{MetadataError, StateError, StateReader};
@@ -30,89 +30,18 @@ struct AuthorCost {
     reads: usize,
 }
 
-impl GrantPaths {
-    /// Returns true if the caller has a grant on or below a directory. Always true for the root.
-    pub fn contains(&self, directory: InodeId) -> bool {
-        directory == InodeId::ROOT || self.links.contains_key(&directory)
-    }
-
-    /// Returns the subdirectories that lead to a grant, keyed by name with a trailing slash.
-    pub fn through(&self, directory: InodeId) -> BTreeMap<NameBytes, InodeId> {
-        let children = self.links.iter().filter(|(_, link)| link.directory == directory);
-        children.map(|(id, link)| (NameBytes::concat(&[&link.component, b"/"]), *id)).collect()
-    }
-
-    /// Returns the outermost directories on which the caller has `list` or `right`.
-    ///
-    /// The result has their full paths in sorted order, each with a trailing slash.
-    pub fn listable(&self, right: Right) -> Vec<NameBytes> {
-        let grants =
-            self.listable.iter().filter(|(_, rights)| rights.has(Right::List) || rights.has(right));
-        let mut prefixes: Vec<NameBytes> =
-            grants.filter_map(|(id, _)| self.prefix_of(*id)).collect();
-        prefixes.sort();
-        prefixes.dedup_by(|inner, outer| inner.starts_with(outer));
-        prefixes
-    }
-
-    /// Adds a directory and its ancestors, unless more than `levels_max` of them are new.
-    ///
-    /// Returns the number of directories that were read.
-    fn add(
-        &mut self,
-        view: &dyn StateReader,
-        mut directory: InodeId,
-        levels_max: usize,
-    ) -> Result<usize, StateError> {
-        // Walk up towards the root, until a directory is already known.
-        let mut new_links = Vec::new();
-        while !self.contains(directory)
-            && let Some(link) = inodes::referred(view, directory)?.first_link()
-        {
-            if new_links.len() == levels_max {
-                return Ok(levels_max);
-            }
-            new_links.push((directory, link.clone()));
-            directory = link.directory;
-        }
-
-        let reads = new_links.len();
-        self.links.extend(new_links);
-        Ok(reads)
-    }
-
-    /// Returns a directory's full path with a trailing slash, or `None` if an ancestor is unknown.
-    fn prefix_of(&self, mut directory: InodeId) -> Option<NameBytes> {
-        let mut parts: Vec<&[u8]> = Vec::new();
-        while directory != InodeId::ROOT {
-            // Each directory adds two parts. Stop after all links, in case the directories form a
-            // cycle.
-            if parts.len() >= 2 * self.links.len() {
-                return None;
-            }
-
-            let link = self.links.get(&directory)?;
-            parts.extend([b"/", &link.component[..]]);
-            directory = link.directory;
-        }
-
-        parts.reverse();
-        Some(NameBytes::concat(&parts))
-    }
-}
-
 impl Access<'_> {
     /// Finds the directories between the root and each of the caller's grants, with limited reads.
     ///
     /// Grants to the user itself come first, and grants to everyone last. Any user can give the
     /// caller grants. So each author has its own read limit, and cannot crowd out the grants of
     /// other authors.
-    pub(super) fn grant_paths(&self) -> Result<GrantPaths, StateError> {
+    pub(crate) fn grant_paths(&self) -> Result<GrantPaths, StateError> {
         self.paths_to_grants_of(WAY_READS_MAX, |principal| self.requester.is(principal))
     }
 
     /// Finds the directories that lead to the caller's grants, ignoring public grants.
-    pub(super) fn paths_to_own_grants(&self) -> Result<GrantPaths, StateError> {
+    pub(crate) fn paths_to_own_grants(&self) -> Result<GrantPaths, StateError> {
         self.paths_to_grants_of(WAY_READS_MAX, |principal| self.is_own(principal))
     }
 
@@ -123,7 +52,7 @@ impl Access<'_> {
     }
 
     /// Returns true if a grant to `principal` applies to the caller and is not public.
-    pub(super) fn is_own(&self, principal: &Principal) -> bool {
+    pub(crate) fn is_own(&self, principal: &Principal) -> bool {
         !principal.is_public() && self.requester.is(principal)
     }
 
@@ -200,5 +129,103 @@ impl Access<'_> {
         // whether it exists.
         let grant_paths = self.grant_paths()?;
         Ok(directory.is_some_and(|directory| grant_paths.contains(directory)))
+    }
+
+    /// Narrows `prefix` to the sorted, disjoint prefixes that the caller may list.
+    pub(crate) fn listable(&self, prefix: &NameBytes) -> Result<Vec<NameBytes>, MetadataError> {
+        self.listable_with(prefix, Right::List)
+    }
+
+    /// Like [`Self::listable`], for a listing whose own items need `right`.
+    pub(crate) fn listable_with(
+        &self,
+        prefix: &NameBytes,
+        right: Right,
+    ) -> Result<Vec<NameBytes>, MetadataError> {
+        let path = directory_of(prefix);
+        let rights = self.rights_at(InodeId::ROOT, path)?;
+        if rights.has(right) {
+            return Ok(vec![prefix.clone()]);
+        }
+
+        // Fall back to the directories further down on which the caller has `list` or `right`.
+        let mut prefixes = self.grant_paths()?.listable(right);
+        if rights.has(Right::List) || !prefixes.iter().any(|listable| listable.starts_with(path)) {
+            let missing = if rights.has(Right::List) { right } else { Right::List };
+            return Err(self.deny(InodeId::ROOT, path, missing));
+        }
+        prefixes.retain(|listable| listable.starts_with(prefix));
+        Ok(prefixes)
+    }
+}
+
+impl GrantPaths {
+    /// Returns true if the caller has a grant on or below a directory. Always true for the root.
+    pub fn contains(&self, directory: InodeId) -> bool {
+        directory == InodeId::ROOT || self.links.contains_key(&directory)
+    }
+
+    /// Returns the subdirectories that lead to a grant, keyed by name with a trailing slash.
+    pub fn through(&self, directory: InodeId) -> BTreeMap<NameBytes, InodeId> {
+        let children = self.links.iter().filter(|(_, link)| link.directory == directory);
+        children.map(|(id, link)| (NameBytes::concat(&[&link.component, b"/"]), *id)).collect()
+    }
+
+    /// Returns the outermost directories on which the caller has `list` or `right`.
+    ///
+    /// The result has their full paths in sorted order, each with a trailing slash.
+    pub fn listable(&self, right: Right) -> Vec<NameBytes> {
+        let grants =
+            self.listable.iter().filter(|(_, rights)| rights.has(Right::List) || rights.has(right));
+        let mut prefixes: Vec<NameBytes> =
+            grants.filter_map(|(id, _)| self.prefix_of(*id)).collect();
+        prefixes.sort();
+        prefixes.dedup_by(|inner, outer| inner.starts_with(outer));
+        prefixes
+    }
+
+    /// Adds a directory and its ancestors, unless more than `levels_max` of them are new.
+    ///
+    /// Returns the number of directories that were read.
+    fn add(
+        &mut self,
+        view: &dyn StateReader,
+        mut directory: InodeId,
+        levels_max: usize,
+    ) -> Result<usize, StateError> {
+        // Walk up towards the root, until a directory is already known.
+        let mut new_links = Vec::new();
+        while !self.contains(directory)
+            && let Some(link) = inodes::referred(view, directory)?.first_link()
+        {
+            if new_links.len() == levels_max {
+                return Ok(levels_max);
+            }
+            new_links.push((directory, link.clone()));
+            directory = link.directory;
+        }
+
+        let reads = new_links.len();
+        self.links.extend(new_links);
+        Ok(reads)
+    }
+
+    /// Returns a directory's full path with a trailing slash, or `None` if an ancestor is unknown.
+    fn prefix_of(&self, mut directory: InodeId) -> Option<NameBytes> {
+        let mut parts: Vec<&[u8]> = Vec::new();
+        while directory != InodeId::ROOT {
+            // Each directory adds two parts. Stop after all links, in case the directories form a
+            // cycle.
+            if parts.len() >= 2 * self.links.len() {
+                return None;
+            }
+
+            let link = self.links.get(&directory)?;
+            parts.extend([b"/", &link.component[..]]);
+            directory = link.directory;
+        }
+
+        parts.reverse();
+        Some(NameBytes::concat(&parts))
     }
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// Similar events within this many milliseconds are merged. See [`Decision::absorb`].
 const ABSORBING_MS: u64 = 1000;
+
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Appends events to the log of decisions.
@@ -79,4 +80,9 @@ pub fn events(
         event.decision.limit_to(level);
     }
     Ok(events)
+}
+
+pub fn add_for_request(tx: &mut Transaction<'_>, decision: Decision) -> Result<(), MetadataError> {
+    add(tx, tx.request.received, decision)?;
+    Ok(())
 }

@@ -1,13 +1,12 @@
 //! Records which key made each credential, and on which host.
 
-use super::revocation::is_revoked;
 use crate::record::OriginRecord;
 use crate::state::{HOSTS, MADE_ON, ORIGINS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::HOST_USER_KEYS_MAX;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::{CredentialId, JoinRefusal, Maker, Revoked, SetKeyHost};
+use dfs_core::model::{CredentialId, JoinRefusal, Maker, SetKeyHost};
 use dfs_core::types::id::KeyId;
 use dfs_core::types::time::WallTime;
 
@@ -47,33 +46,6 @@ pub fn caller(tx: &Transaction<'_>) -> Result<Maker, StateError> {
 /// Deletes the origin of a credential. Call it when the credential itself is deleted.
 pub fn delete(tx: &mut Transaction<'_>, id: CredentialId) {
     tx.delete(ORIGINS, id);
-}
-
-/// Returns true if the key that made a credential is no longer valid, or its user is removed.
-pub fn is_maker_revoked(view: &dyn StateReader, id: CredentialId) -> Result<bool, StateError> {
-    ORIGINS.get(view, id)?.map_or(Ok(false), |origin| has_maker_ended(view, &origin.maker))
-}
-
-/// Returns true if a maker is a key that is no longer valid, or whose user is removed.
-pub fn has_maker_ended(view: &dyn StateReader, maker: &Maker) -> Result<bool, StateError> {
-    match maker {
-        Maker::Key { key, name } => {
-            Ok(has_public_key_ended(view, *key)? || is_revoked(view, &Revoked::User(name.clone()))?)
-        }
-        Maker::Unknown | Maker::RecoveryKey | Maker::Issuer(_) => Ok(false),
-    }
-}
-
-/// Returns true if a key is revoked, or the issuer recorded as having certified it is.
-pub fn has_public_key_ended(view: &dyn StateReader, key: KeyId) -> Result<bool, StateError> {
-    if is_revoked(view, &Revoked::Key(key))? {
-        return Ok(true);
-    }
-
-    match ORIGINS.get(view, CredentialId::Key(key))?.map(|origin| origin.maker) {
-        Some(Maker::Issuer(issuer)) => is_revoked(view, &Revoked::Key(issuer)),
-        Some(Maker::Unknown | Maker::RecoveryKey | Maker::Key { .. }) | None => Ok(false),
-    }
 }
 
 /// Records the host of the caller's key.

@@ -3,7 +3,7 @@
 //! Unlike a key, a privilege can be given back. A later entry then supersedes the withdrawal. See
 //! docs/internals/identity.md.
 
-use super::{returned_lists, revocation};
+use super::{returned_lists, withdrawal};
 use crate::state::{REVOKED, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::model::{Privilege, Revoked};
@@ -45,7 +45,7 @@ pub fn record_change<V: Into<u32>>(
     // Keep the order of changes within one millisecond.
     let time_min = ClusterTime(latest.map_or(0, |latest| latest.time.0.saturating_add(1)));
     let time = tx.counters.time.max(time_min);
-    revocation::remember_deleted(tx, &Revoked::Privilege { privilege, limit, time })
+    withdrawal::remember_deleted(tx, &Revoked::Privilege { privilege, limit, time })
 }
 
 /// Returns true if the revocation list has a change of the privilege from after `time`.

@@ -6,34 +6,13 @@
 //! The list only grows. So a node with a prefix of the list needs only the rest, and two lists can
 //! be merged in any order.
 
-use super::{issuer, origin, unlisted};
-use crate::state::{RESERVED_REVOCATIONS, REVOCATIONS, REVOKED, Transaction, WAITING_KEYS};
+use super::origin;
+use crate::state::{ORIGINS, REVOCATIONS, REVOKED, Transaction, WAITING_KEYS};
 use crate::table::{MetadataError, StateError, StateReader};
-use dfs_core::format::FormatLevel;
-use dfs_core::limit::{
-    ADMIN_REVOCATIONS_MAX, LOCK_REVOCATIONS_MAX, RESERVED_REVOCATIONS_MAX, REVOCATION_RESERVE_END,
-    REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX,
-};
+use dfs_core::limit::{REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::{CredentialId, JoinRefusal, Privilege, Revoked, WithdrawalKind};
+use dfs_core::model::{CredentialId, Maker, Revoked};
 use dfs_core::types::id::{KeyId, NodeId};
-use serde::{Deserialize, Serialize};
-
-/// Revokes a key for an admin. Returns false if it was revoked before.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckedRevokeKey {
-    /// The key to revoke.
-    pub key: KeyId,
-    /// The key with which the admin has sent the request.
-    pub sender: KeyId,
-}
-
-/// Adds entries that the leader has checked. Returns how many of them are new.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordRevocations {
-    /// At most [`REVOCATIONS_PAGE_MAX`] entries.
-    pub entries: Vec<Revoked>,
-}
 
 /// Adds an entry to the revocation list. Returns false if the list has it already.
 ///
@@ -66,94 +45,6 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
     Ok(true)
 }
 
-/// Lists a withdrawal, so that a recovery cannot undo it.
-///
-/// Once the list has [`USER_REVOCATIONS_MAX`] entries, a user can add only a share of its reserve.
-/// An administrator can continue up to [`ADMIN_REVOCATIONS_MAX`]. The withdrawals that do not fit
-/// are [`unlisted`].
-pub fn remember_deleted(tx: &mut Transaction<'_>, deleted: &Revoked) -> Result<(), MetadataError> {
-    if deleted.level() > tx.state.level {
-        return Ok(());
-    }
-
-    // The cluster itself is privileged too, but has no key.
-    let is_administrator =
-        tx.request.is_privileged && matches!(tx.request.credential, Some(CredentialId::Key(_)));
-    let entries = tx.counters.revocations;
-
-    let (kind, fits) = match deleted {
-        Revoked::Retention { .. }
-        | Revoked::Privilege { privilege: Privilege::Deletion(_), .. } => {
-            (WithdrawalKind::Locks, entries < LOCK_REVOCATIONS_MAX)
-        }
-        // Administrators and nodes do not wait for a confirmation, so these must be listed.
-        Revoked::Privilege {
-            privilege: Privilege::Login(_) | Privilege::StorageNode(_), ..
-        } if tx.state.level >= FormatLevel::RELEASE_0_5 => {
-            (WithdrawalKind::Rights, entries < REVOCATIONS_MAX)
-        }
-        _ => {
-            let entries_max =
-                if is_administrator { ADMIN_REVOCATIONS_MAX } else { USER_REVOCATIONS_MAX };
-            (WithdrawalKind::Rights, entries < entries_max || take_from_reserve(tx)?)
-        }
-    };
-
-    if fits { revoke(tx, deleted).map(drop) } else { unlisted::record(tx, kind) }
-}
-
-/// Counts one entry towards the caller's share of the reserve. Returns false if none is left.
-fn take_from_reserve(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
-    let has_reserve = tx.state.level >= FormatLevel::RELEASE_0_5
-        && tx.counters.revocations < REVOCATION_RESERVE_END;
-    let user = tx.request.user.clone();
-    let entries = tx.get(RESERVED_REVOCATIONS, user.clone())?.unwrap_or(0);
-    if !has_reserve || entries >= RESERVED_REVOCATIONS_MAX {
-        return Ok(false);
-    }
-
-    tx.put(RESERVED_REVOCATIONS, user, &(entries + 1));
-    Ok(true)
-}
-
-/// Revokes a key, unless it is the sender's own key or the current issuer's.
-///
-/// If two admins revoke each other at once, the second request fails, so one admin remains.
-pub fn revoke_key(
-    tx: &mut Transaction<'_>,
-    command: &CheckedRevokeKey,
-) -> Result<bool, MetadataError> {
-    let CheckedRevokeKey { key, sender } = *command;
-    if is_revoked(&tx.state, &Revoked::Key(sender))? {
-        return Err(Refusal::Revoked.into());
-    }
-    if key == sender {
-        return Err(Refusal::OwnAccess.into());
-    } else if issuer::issuers(&tx.state)?.last().is_some_and(|issuer| issuer.id == key) {
-        return Err(JoinRefusal::IssuerInUse.into());
-    }
-
-    revoke(tx, &Revoked::Key(key))
-}
-
-/// Adds the entries that the revocation list lacks, and returns how many were new.
-pub fn record(tx: &mut Transaction<'_>, command: &RecordRevocations) -> Result<u64, MetadataError> {
-    // A removed metadata node still knows the certificate signing keys, so flag them as exposed.
-    for entry in &command.entries {
-        if let Revoked::Member(node) = entry {
-            issuer::expose(tx, *node)?;
-        }
-    }
-
-    let mut new_entries = 0;
-    for entry in &command.entries {
-        if revoke(tx, entry)? {
-            new_entries += 1;
-        }
-    }
-    Ok(new_entries)
-}
-
 /// Returns true if the list has this entry.
 ///
 /// # Errors
@@ -179,4 +70,31 @@ pub fn removed_members(view: &dyn StateReader, limit: usize) -> Result<Vec<NodeI
 pub fn revocations(view: &dyn StateReader, first: u64) -> Result<Vec<Revoked>, StateError> {
     let rows = REVOCATIONS.range(first..).rows(view, REVOCATIONS_PAGE_MAX)?;
     Ok(rows.into_iter().map(|(_, revoked)| revoked).collect())
+}
+
+/// Returns true if the key that made a credential is no longer valid, or its user is removed.
+pub fn is_maker_revoked(view: &dyn StateReader, id: CredentialId) -> Result<bool, StateError> {
+    ORIGINS.get(view, id)?.map_or(Ok(false), |origin| has_maker_ended(view, &origin.maker))
+}
+
+/// Returns true if a maker is a key that is no longer valid, or whose user is removed.
+pub fn has_maker_ended(view: &dyn StateReader, maker: &Maker) -> Result<bool, StateError> {
+    match maker {
+        Maker::Key { key, name } => {
+            Ok(has_public_key_ended(view, *key)? || is_revoked(view, &Revoked::User(name.clone()))?)
+        }
+        Maker::Unknown | Maker::RecoveryKey | Maker::Issuer(_) => Ok(false),
+    }
+}
+
+/// Returns true if a key is revoked, or the issuer recorded as having certified it is.
+pub fn has_public_key_ended(view: &dyn StateReader, key: KeyId) -> Result<bool, StateError> {
+    if is_revoked(view, &Revoked::Key(key))? {
+        return Ok(true);
+    }
+
+    match ORIGINS.get(view, CredentialId::Key(key))?.map(|origin| origin.maker) {
+        Some(Maker::Issuer(issuer)) => is_revoked(view, &Revoked::Key(issuer)),
+        Some(Maker::Unknown | Maker::RecoveryKey | Maker::Key { .. }) | None => Ok(false),
+    }
 }

@@ -1,4 +1,4 @@
-//! The cluster's format level. No code in `meta` depends on the levels its own build supports.
+//! The cluster's format level. No code of `apply` depends on the levels that its own build supports.
 
 use super::{query, unlisted};
 use crate::record::ClusterRecord;

@@ -81,30 +81,28 @@ pub fn place_of(
     })
 }
 
-impl Access<'_> {
-    /// Returns one page of the caller's delegations, or of all of them for an observer.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
-    pub fn list_delegations(
-        &self,
-        request: &ListDelegations,
-    ) -> Result<Vec<DelegationInfo>, MetadataError> {
-        let is_observer = self.require_observer().is_ok();
-        let records = delegations(self.view)?.into_iter().filter(|(id, record)| {
-            Some(*id) > request.after && (is_observer || self.owns(&record.user))
-        });
+/// Returns one page of the caller's delegations, or of all of them for an observer.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn list_delegations(
+    access: &Access<'_>,
+    request: &ListDelegations,
+) -> Result<Vec<DelegationInfo>, MetadataError> {
+    let is_observer = access.require_observer().is_ok();
+    let records = delegations(access.view)?.into_iter().filter(|(id, record)| {
+        Some(*id) > request.after && (is_observer || access.owns(&record.user))
+    });
 
-        let mut page = Vec::new();
-        for (id, record) in records.take(DELEGATIONS_PAGE_MAX) {
-            let mut place = place_of(self.view, &record)?;
-            if !self.permit(&FileTarget::Inode(place.inode))?.shows_name {
-                place.name = None;
-            }
-
-            let DelegationRecord { user, mount, mode, directories, is_revoked, .. } = record;
-            page.push(DelegationInfo { id, user, mount, mode, place, directories, is_revoked });
+    let mut page = Vec::new();
+    for (id, record) in records.take(DELEGATIONS_PAGE_MAX) {
+        let mut place = place_of(access.view, &record)?;
+        if !access.permit(&FileTarget::Inode(place.inode))?.shows_name {
+            place.name = None;
         }
-        Ok(page)
+
+        let DelegationRecord { user, mount, mode, directories, is_revoked, .. } = record;
+        page.push(DelegationInfo { id, user, mount, mode, place, directories, is_revoked });
     }
+    Ok(page)
 }

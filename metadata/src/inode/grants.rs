@@ -1,7 +1,7 @@
 //! Stores the grants of directories, and their indexes by user and group.
 
 use super::mark;
-use crate::cluster::{origin, revocation};
+use crate::cluster::{origin, revocation, withdrawal};
 use crate::record::{DirectoryGrants, IndexedGrant, OriginRecord};
 use crate::state::{GRANTED_BY, GRANTED_TO, GRANTS, ORIGINS, Transaction};
 use crate::table::{MetadataError, RowScan, StateError, StateReader};
@@ -125,7 +125,7 @@ fn record_change(
 
     let entry =
         Revoked::Rights { directory, principal: principal.clone(), rights: withdrawn_rights, time };
-    revocation::remember_deleted(tx, &entry)
+    withdrawal::remember_deleted(tx, &entry)
 }
 
 /// Records the caller as the granter of these rights, replacing any earlier granter.

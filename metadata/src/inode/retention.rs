@@ -7,7 +7,7 @@
 //! so that a recovery does not lose them.
 
 use super::{bucket, mark};
-use crate::cluster::{privilege, returned_lists, revocation, unlisted};
+use crate::cluster::{privilege, returned_lists, unlisted, withdrawal};
 use crate::record::{InodePlace, InodeRecord, ObjectRecord};
 use crate::state::{LOCK_LIMITS, REVOKED, Transaction, USERS};
 use crate::table::{MetadataError, StateError, StateReader};
@@ -115,7 +115,7 @@ pub fn list_change(
     match object.lock.retention {
         Some(retention) if before.retention != Some(retention) => {
             let (_, length_ms) = object.retained;
-            revocation::remember_deleted(tx, &Revoked::Retention { version, retention, length_ms })
+            withdrawal::remember_deleted(tx, &Revoked::Retention { version, retention, length_ms })
         }
         _ => Ok(()),
     }
@@ -145,7 +145,7 @@ pub fn list_locking(
     let time_min = locking_listed_at(&tx.state, bucket)?.map_or(0, |time| time.0.saturating_add(1));
     let time = tx.counters.time.max(ClusterTime(time_min));
     let days_max = tx.get(LOCK_LIMITS, bucket)?;
-    revocation::remember_deleted(tx, &Revoked::Locking { bucket, locking, days_max, time })
+    withdrawal::remember_deleted(tx, &Revoked::Locking { bucket, locking, days_max, time })
 }
 
 /// Returns the time of the latest object lock configuration that is listed for a bucket.

@@ -5,8 +5,12 @@
 use super::command::{Command, Outcome, Proposal};
 use super::{level_4, setting_edit};
 use crate::access::{Access, Permit};
+use crate::bucket::catalog;
 use crate::cluster::request;
-
+use crate::identity::{access_key_request, console};
+use crate::mirror::setup_query;
+use crate::reference::query;
+use crate::snapshot;
 use crate::table::MetadataError;
 use dfs_core::model::{FileTarget, Right};
 use dfs_core::wire::metadata::ClaimOutcome;
@@ -98,7 +102,7 @@ impl Command {
             Command::TouchFiles(_) => Ok(Permit::ALL),
             // These commands affect only the caller's own key.
             Command::SetKeyHost(_) | Command::CloseConsoleSession(_) => Ok(Permit::ALL),
-            Command::AddInvitation(add) => access.may_invite(&add.info),
+            Command::AddInvitation(add) => console::may_invite(access, &add.info),
             Command::CreateUpload(create) => {
                 access.may_open(create.nonce, &create.target, create.replication)
             }
@@ -120,14 +124,22 @@ impl Command {
             Command::SetReplication(request) => access.may_set_replication(request),
             Command::SetClass(set) => access.require(&set.target, Right::Manage),
             Command::ApplyClass(request) => access.may_apply_class(request),
-            Command::SetReferenceCopies(request) => access.may_set_reference_copies(request),
+            Command::SetReferenceCopies(request) => {
+                query::may_set_reference_copies(access, request)
+            }
             Command::Purge(request) => access.may_purge(request),
             Command::SetClaim(request) => access.may_claim(request),
             Command::CacheClaim(request) => access.may_claim(&request.claim),
             Command::ResumeSession(request) => access.may_resume(request),
-            Command::PrepareSnapshots(request) => access.may_take_snapshots(&request.directory),
-            Command::CreateSnapshot(request) => access.may_take_snapshots(&request.directory),
-            Command::ChangeSnapshot(request) => access.may_change_snapshot(request),
+            Command::PrepareSnapshots(request) => {
+                snapshot::query::may_take_snapshots(access, &request.directory)
+            }
+            Command::CreateSnapshot(request) => {
+                snapshot::query::may_take_snapshots(access, &request.directory)
+            }
+            Command::ChangeSnapshot(request) => {
+                snapshot::query::may_change_snapshot(access, request)
+            }
             Command::RecordMirrorCopy(request) => {
                 access.require(&request.directory, Right::List | Right::Read)
             }
@@ -135,7 +147,9 @@ impl Command {
                 access.require(&request.directory, Right::List | Right::Read)
             }
             Command::AdvanceMirror(request) => access.require(&request.directory, Right::Write),
-            Command::RecordSetup(request) => access.may_use_recorded_setup(request.root),
+            Command::RecordSetup(request) => {
+                setup_query::may_use_recorded_setup(access, request.root)
+            }
             Command::SetMirroredFacts(request) => {
                 access.require(&FileTarget::Inode(request.inode), Right::Write)
             }
@@ -144,13 +158,17 @@ impl Command {
             }
             Command::ChangeGrant(change) => access.require(&change.directory, Right::Manage),
             Command::SetQuota(set) => access.require_on_parent(&set.target, Right::Manage),
-            Command::AddAccessKey(add) => access.may_add_access_key(&add.record.info),
-            Command::RevokeAccessKey(revoke) => access.may_revoke_access_key(revoke),
-            Command::CreateBucket(create) => access.may_create_bucket(create),
-            Command::RemoveBucket(remove) => access.may_manage_bucket(remove.bucket),
+            Command::AddAccessKey(add) => {
+                access_key_request::may_add_access_key(access, &add.record.info)
+            }
+            Command::RevokeAccessKey(revoke) => {
+                access_key_request::may_revoke_access_key(access, revoke)
+            }
+            Command::CreateBucket(create) => catalog::may_create_bucket(access, create),
+            Command::RemoveBucket(remove) => catalog::may_manage_bucket(access, remove.bucket),
             Command::AcceptBucket(accept) => access.may_accept(accept),
-            Command::SetBucketMode(set) => access.may_manage_bucket(set.bucket),
-            Command::ChangeBucket(change) => access.may_manage_bucket(change.bucket),
+            Command::SetBucketMode(set) => catalog::may_manage_bucket(access, set.bucket),
+            Command::ChangeBucket(change) => catalog::may_manage_bucket(access, change.bucket),
             Command::EditSetting(edit) => setting_edit::command(&edit.change).authorize(access),
             Command::PutDirectory(put) => access.may_put_directory(put),
             Command::DeleteObjects(delete) => access.may_delete_objects(delete),

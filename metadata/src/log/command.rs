@@ -18,62 +18,61 @@
 use super::batch::{self, CheckedBatch};
 use super::entry::Entry;
 use super::{setting_edit, touch};
-use crate::access::console::{self, CloseConsoleSession, OpenConsoleSession, SessionBasis};
-use crate::access::lost_claim::TakeClaims;
-use crate::access::sign_on::{self, RecordSignIn};
-use crate::access::signer::{self, ExpireCredentials};
-use crate::access::{
-    acceptance, bucket, bucket_mode, bucket_setting, credential, grant, key, lost_claim,
-    mirrored_directory, user,
-};
 use crate::blob::allocation::{Allocation, PlaceGroup};
-use crate::blob::report;
-use crate::blob::report::RecordCopies;
-use crate::cluster::access_key::{self, AddAccessKey, RecordSealedSecret};
-use crate::cluster::admission::{self as key_admission, RecordKeyUse, RecordRootKey};
-use crate::cluster::event::RecordEvents;
-use crate::cluster::expiry::{self as key_expiry, RecordExpiry};
-use crate::cluster::history::ConfirmPosition;
-use crate::cluster::host::{self, Enrol, Enrolment, RecordHolder};
-use crate::cluster::invitation::{self, AddInvitation};
+use crate::blob::report::{self, RecordCopies};
+use crate::bucket::lifecycle::{self, ExpireObjects};
+use crate::bucket::{self, acceptance, mode, setting};
+use crate::cluster::event::{self, RecordEvents};
+use crate::cluster::history::{self, ConfirmPosition};
 use crate::cluster::lease_holder::{self, AddLeaseHolder, RemoveLeaseHolders};
-use crate::cluster::membership::{Initialise, RegisterNode};
-use crate::cluster::request::{RecordPause, RecordRequest};
+use crate::cluster::membership::{self, Initialise, RegisterNode};
+use crate::cluster::request::{self, RecordPause, RecordRequest};
 use crate::cluster::returned_lists::{self, RecordListReport};
-use crate::cluster::revocation::{self, CheckedRevokeKey, RecordRevocations};
-use crate::cluster::{event, history, issuer, membership, origin, request, unlisted, upgrade};
+use crate::cluster::secret::{self, RecordSealedSecret};
+use crate::cluster::{origin, unlisted, upgrade};
 use crate::commit::checked::CheckedCommit;
-use crate::commit::resume::TakeOverUpload;
-use crate::commit::small_file::ReserveIds;
-use crate::commit::upload::{CreateUpload, CreatedUpload};
-use crate::commit::{admission, change, extent_map, multipart, resume, small_file, upload};
+use crate::commit::resume::{self, TakeOverUpload};
+use crate::commit::small_file::{self, ReserveIds};
+use crate::commit::upload::{self, CreateUpload, CreatedUpload};
+use crate::commit::{admission, change, extent_map, multipart};
 use crate::delegation;
 use crate::delegation::lifetime::{ForgetDelegations, RevokeDelegation};
+use crate::identity::access_key::{self, AddAccessKey};
+use crate::identity::admission::{RecordKeyUse, RecordRootKey};
+use crate::identity::console::{self, CloseConsoleSession, OpenConsoleSession, SessionBasis};
+use crate::identity::expiry::{self, RecordExpiry};
+use crate::identity::holder::{self, CheckedRevokeKey};
+use crate::identity::host::{self, Enrol, Enrolment, RecordHolder};
+use crate::identity::invitation::{self, AddInvitation};
+use crate::identity::lapse::{self, ExpireCredentials};
+use crate::identity::sign_in::{self, RecordSignIn};
+use crate::identity::{self, access_key_request, binding, group, issuer, provider, user_change};
 use crate::inode::level_4::{self, NarrowGrants};
 use crate::inode::overdraft::{self, SetOverdraftLimit};
 use crate::inode::reservation;
+use crate::mirror::{self, copy, role, round, setup};
 use crate::object;
 use crate::record::ReservedIds;
-use crate::reference::abandon::AbandonReference;
-use crate::reference::{abandon, copies};
+use crate::reference::abandon::{self, AbandonReference};
+use crate::reference::copies;
 use crate::replica::census::{self, AdvanceCensus};
-use crate::replica::receipt::RecordReceipts;
-use crate::replica::surplus::UncountCopies;
-use crate::replica::{coding, receipt, surplus};
+use crate::replica::coding;
+use crate::replica::receipt::{self, RecordReceipts};
+use crate::replica::surplus::{self, UncountCopies};
 use crate::session::{claim, expired, lifetime};
 use crate::snapshot::checkpoint::{self, RecordCheckpointRead};
-use crate::snapshot::schedule::RunSchedule;
-use crate::snapshot::{catalog, mirror_copy, role, root, round, schedule, setup};
+use crate::snapshot::schedule::{self, RunSchedule};
+use crate::snapshot::{catalog, root};
 use crate::state::Transaction;
 use crate::table::MetadataError;
 use crate::tree::{
     attribute, class, deleted, directory, link, quota, removal, rename, replication,
 };
-use crate::upkeep::lifecycle::{self, ExpireObjects};
-use crate::upkeep::reclaim::ReclaimSpace;
-use crate::upkeep::recovery::DiscardChunks;
+use crate::upkeep::lost_claim::{self, TakeClaims};
+use crate::upkeep::reclaim::{self, ReclaimSpace};
+use crate::upkeep::recovery::{self, DiscardChunks};
+use crate::upkeep::revocation::{self, RecordRevocations};
 use crate::upkeep::scan::{self, RecordScan};
-use crate::upkeep::{reclaim, recovery};
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::{
     CLAIMED_FILES_MAX, CLASS_ROWS_MAX, DELEGATED_DIRECTORIES_MAX,
@@ -88,26 +87,24 @@ use dfs_core::model::{
     BucketInfo, CacheClaim, Change, ChangeBucket, ChangeGrant, ChangeMirror, ChangeObject,
     ChangeSettings, ChangeSnapshot, ChangeUser, ChangedGrant, ChangedGrants, ChangedQuota,
     ChangedReplication, ChangedUser, ClearHome, CommitTarget, Committed, CompleteMultipart,
-    CreateBucket, CreateMultipart, CreateSnapshot, DelegationStep, DeleteFile, DeleteFiles,
-    DeleteObject, DeleteObjects, DeletionResult, DescribeHost, DirectoryInfo, DropUnusedClaims,
-    EndSession, EventPlace, ExchangeNames, ExcuseMembers, ExpireSession, FileInfo, ForgetLocks,
-    ForgetSessions, Home, ImportKeySecret, KeyParent, KeySecret, ListEntry, MakeDirectory,
-    MakeLink, MapUpload, MirrorGoal, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession,
-    PrepareSnapshots, PrivateKey, Purge, Purged, PutDirectory, RaiseLevel, RecordMirrorCopy,
-    RecordOriginals, RecordPrepared, RecordSetup, RemoveBucket, RemoveDirectory, RemoveHost,
-    RemoveProvider, RemoveUser, ReportStoppedQueue, RequestKey, ReserveInodes, ResumeSession,
-    RevokeAccessKey, RevokeInvitation, RevokeIssuers, RootReadiness, SetAttributes, SetBucketLimit,
-    SetBucketMode, SetBucketOwner, SetClaim, SetClass, SetIssuer, SetKeyHost, SetMembership,
-    SetMirroredFacts, SetNodeMode, SetNote, SetProvider, SetQuota, SetReferenceCopies,
-    SetReplication, SetSnapshotSchedule, SkipRevocationLists, SnapshotInfo, StoredObject,
-    TakeMirrorSnapshot, TouchFiles,
+    ConfirmRecovery, CreateBucket, CreateMultipart, CreateSnapshot, DelegationStep, DeleteFile,
+    DeleteFiles, DeleteObject, DeleteObjects, DeletionResult, DescribeHost, DirectoryInfo,
+    DropUnusedClaims, EditSetting, EndSession, EventPlace, ExchangeNames, ExcuseMembers,
+    ExpireSession, FileInfo, ForgetLocks, ForgetSessions, Home, ImportKeySecret, KeyParent,
+    KeySecret, ListEntry, MakeDirectory, MakeLink, MapUpload, MirrorGoal, MoveName, MovedName,
+    MultipartId, ObjectVersion, OpenSession, PrepareSnapshots, PrivateKey, Purge, Purged,
+    PutDirectory, RaiseLevel, RecordMirrorCopy, RecordOriginals, RecordPrepared, RecordSetup,
+    RemoveBucket, RemoveDirectory, RemoveHost, RemoveProvider, RemoveUser, ReportStoppedQueue,
+    RequestKey, ReserveInodes, ResumeSession, RevokeAccessKey, RevokeInvitation, RevokeIssuers,
+    Revoked, RootReadiness, SetAttributes, SetBucketLimit, SetBucketMode, SetBucketOwner, SetClaim,
+    SetClass, SetIssuer, SetKeyHost, SetMembership, SetMirroredFacts, SetNodeMode, SetNote,
+    SetPassword, SetProvider, SetQuota, SetReferenceCopies, SetReplication, SetSnapshotSchedule,
+    SkipRevocationLists, SnapshotAction, SnapshotInfo, StoredObject, TakeMirrorSnapshot,
+    TouchFiles,
 };
-use dfs_core::model::{ConfirmRecovery, Revoked, SnapshotAction};
-use dfs_core::model::{EditSetting, SetPassword};
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::settings::{ClusterSettings, SettingKey};
-use dfs_core::types::id::Role;
-use dfs_core::types::id::{Incarnation, InodeId, KeyId, NodeId, SessionId};
+use dfs_core::types::id::{Incarnation, InodeId, KeyId, NodeId, Role, SessionId};
 use dfs_core::wire::membership::DroppedCopies;
 use dfs_core::wire::metadata::{ClaimOutcome, FoundUpload, Once};
 use serde::{Deserialize, Serialize};
@@ -337,19 +334,19 @@ commands! {
         { changes } "report {changes} changes that were not stored";
 
     // Users and grants.
-    once       AddUser         => Option<EventPlace>, user::add;
+    once       AddUser         => Option<EventPlace>, user_change::add;
         { name, home, settings } "add the user {name:?}{} with {settings:?}",
         describe_home(home.as_ref());
-    once       ChangeUser      => ChangedUser,     user::change;
+    once       ChangeUser      => ChangedUser,     user_change::change;
         { name } "change the settings of the user {name:?}";
-    once       ClearHome       => (),              user::clear_home;
+    once       ClearHome       => (),              user_change::clear_home;
         { user, directory } "stop using #{directory} as the home of {user:?}";
-    once       RemoveUser      => (),              user::remove;
+    once       RemoveUser      => (),              user_change::remove;
         { name } "remove the user {name:?}";
-    once       SetMembership   => Vec<String>,     user::set_membership;
+    once       SetMembership   => Vec<String>,     group::set_membership;
         { group, users, is_member } "{} {users:?} {} the group {group:?}",
         if *is_member { "add" } else { "remove" }, if *is_member { "to" } else { "from" };
-    once       ChangeGrant     => ChangedGrant,    grant::change;
+    once       ChangeGrant     => ChangedGrant,    setting::change_grant;
         { directory, principal, added, removed }
         "change the grant of {principal} on {directory}: add {added}, remove {removed}";
 
@@ -367,36 +364,36 @@ commands! {
         { name } "remove the host {name:?}";
     repeatable RecordHolder    => (),              host::record_holder;
         { key, holder } "record the key {key} of {holder}";
-    repeatable RecordKeyUse    => bool,            key_admission::record_use;
-    repeatable RecordRootKey   => bool,            key_admission::record_root_key;
-    repeatable RecordExpiry    => (),              key_expiry::record;
+    repeatable RecordKeyUse    => bool,            identity::admission::record_use;
+    repeatable RecordRootKey   => bool,            identity::admission::record_root_key;
+    repeatable RecordExpiry    => (),              expiry::record;
     repeatable SetKeyHost      => (),              origin::set_own_host;
         { host } "record that the caller's key was created on {host:?}";
-    once       AdmitKey        => bool,            key_admission::admit;
+    once       AdmitKey        => bool,            identity::admission::admit;
         { key } "admit the key {key}";
-    once       CheckedRevokeKey  => bool,          revocation::revoke_key;
+    once       CheckedRevokeKey  => bool,          holder::revoke_key;
         { key } "revoke key {key}";
-    repeatable RecordRevocations => u64,           credential::record_revocations;
+    repeatable RecordRevocations => u64,           revocation::record_revocations;
     repeatable RecordListReport => (),             returned_lists::record;
     repeatable SkipRevocationLists => (),          returned_lists::skip;
         { nodes } "stop waiting for the revocation lists of {} nodes", nodes.len();
 
     // Access keys and buckets.
-    once       AddAccessKey    => AccessKeyInfo,   key::add;
+    once       AddAccessKey    => AccessKeyInfo,   access_key_request::add;
         { record } "add the access key {} of {:?}", record.info.id, record.info.user;
-    once       RevokeAccessKey => AccessKeyInfo,   key::revoke;
+    once       RevokeAccessKey => AccessKeyInfo,   access_key_request::revoke;
         { id } "revoke the access key {id}";
     once       ImportKeySecret => (),              access_key::import;
         {} "import the secret of the access keys";
-    once       SetBucketLimit  => (),              user::set_bucket_limit;
+    once       SetBucketLimit  => (),              user_change::set_bucket_limit;
         { user, buckets } "allow {user:?} {buckets} buckets";
-    once       CreateBucket    => BucketInfo,      bucket::create;
+    once       CreateBucket    => BucketInfo,      bucket::catalog::create;
         { name } "create the bucket {name}";
-    once       ChangeBucket    => ChangedGrants,   bucket_setting::change;
+    once       ChangeBucket    => ChangedGrants,   setting::change;
         { bucket, change } "change the {change} of the bucket #{bucket}";
-    once       SetBucketOwner  => BucketInfo,      bucket::set_owner;
+    once       SetBucketOwner  => BucketInfo,      bucket::catalog::set_owner;
         { bucket, owner } "give the bucket #{bucket} to {owner:?}";
-    once       RemoveBucket    => (),              bucket::remove;
+    once       RemoveBucket    => (),              bucket::catalog::remove;
         { bucket } "remove the bucket #{bucket}";
 
     // Objects.
@@ -434,9 +431,9 @@ commands! {
         { directory, step } "advance the mirror of {directory}: {step:?}";
     once       SetMirroredFacts => (),             round::set_facts;
         { inode } "set the mirrored facts of inode {inode}";
-    once       RecordOriginals => (),              mirrored_directory::record_originals;
+    once       RecordOriginals => (),              mirror::directory::record_originals;
         { root, pairs } "record {} originals in the mirror of inode {root}", pairs.len();
-    once       RecordMirrorCopy => (),             mirror_copy::record;
+    once       RecordMirrorCopy => (),             copy::record;
         { directory } "record a mirror's copy of {directory}";
     repeatable RecordCheckpointRead => (),         checkpoint::record_read;
     once       RecordSetup     => (),              setup::record;
@@ -452,14 +449,14 @@ commands! {
         { files } "apply the class of their directories to {} files", files.len();
 
     // Sign-on.
-    once       SetProvider     => bool,            sign_on::set_provider;
+    once       SetProvider     => bool,            provider::set_provider;
         { settings } "set up the provider {:?}", settings.issuer;
-    once       RemoveProvider  => (),              sign_on::remove_provider;
+    once       RemoveProvider  => (),              provider::remove_provider;
         { issuer } "remove the provider {issuer:?}";
-    once       BindUser        => (),              sign_on::bind;
+    once       BindUser        => (),              binding::bind;
         { user, identity } "bind the user {user:?} to {identity:?}";
-    repeatable RecordSignIn    => KeyParent,       sign_on::record;
-    repeatable ExpireCredentials => (),            signer::expire;
+    repeatable RecordSignIn    => KeyParent,       sign_in::record;
+    repeatable ExpireCredentials => (),            lapse::expire;
     once       SetPassword     => (),              console::set_password;
         { user } "set the password of {user:?}";
     repeatable OpenConsoleSession => Role,         console::open;
@@ -471,17 +468,17 @@ commands! {
     repeatable AcceptBucket    => Option<String>,  acceptance::accept;
         { name, for_everyone } "{} the bucket {:?}",
         if *for_everyone { "confirm" } else { "accept" }, name.to_string();
-    once       SetBucketMode   => (),              bucket_mode::set;
+    once       SetBucketMode   => (),              mode::set;
         { bucket, mode } "set the mode of the bucket #{bucket} to {:04o}", u32::from(*mode);
     once       EditSetting     => (),              setting_edit::execute, with_entry;
         { change } "{}, unless it has changed", setting_edit::command(change);
-    repeatable RecordSealedSecret => (),           access_key::record_sealed;
+    repeatable RecordSealedSecret => (),           secret::record_sealed;
     repeatable ConfirmRecovery => bool,            unlisted::confirm;
         { kind } "confirm the recovered {kind}";
     repeatable RecordPause     => (),              request::record_pause;
 
     [TRIAL]
-    once       SetNote         => u64,             user::set_note;
+    once       SetNote         => u64,             user_change::set_note;
         { user, note } "set the note of {user:?} to {note}";
 }
 

@@ -3,8 +3,8 @@
 //! A change and its events are written atomically.
 
 use super::command::{Command, Outcome};
-use crate::access;
-use crate::cluster::host::Enrolment;
+use crate::access::caller;
+use crate::identity::host::Enrolment;
 use crate::inode::requester::Rules;
 use crate::record::Caller;
 use crate::state::BUCKETS;
@@ -41,7 +41,7 @@ impl Command {
         // or the bucket.
         let by = match caller {
             Caller::Signed { signer, .. } if *signer != Signer::Anonymous => {
-                access::rights_of(state_before, caller, Rules::Current)?.user
+                caller::rights_of(state_before, caller, Rules::Current)?.user
             }
             _ => caller.to_string(),
         };

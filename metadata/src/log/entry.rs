@@ -1,17 +1,17 @@
 //! Raft log entries, and how they are applied. An entry is a command with its caller and time.
 
 use super::command::{Command, Outcome, Proposal};
-use crate::access::{self, Access, mirrored_directory};
+use crate::access::{Access, caller};
 use crate::blob::allocation::PlaceGroup;
 use crate::cluster::{event, history, request, revocation, upgrade};
 use crate::commit::upload::CreateUpload;
 use crate::delegation::exclusion;
 use crate::inode::requester::Rules;
 use crate::inode::{fence, reclaimable};
+use crate::mirror::{directory, setup};
 use crate::record::{Caller, RequestRecord};
 use crate::replica::census;
 use crate::session::lifetime;
-use crate::snapshot::setup;
 use crate::state::Transaction;
 use crate::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
 use crate::tree::policy;
@@ -183,7 +183,7 @@ impl Entry {
         }
         self.check_level(tx.state.level)?;
 
-        let rights = access::rights_of(&tx.state, &self.caller, Rules::in_log(tx.state.level))?;
+        let rights = caller::rights_of(&tx.state, &self.caller, Rules::in_log(tx.state.level))?;
         tx.request.user = rights.user;
         tx.request.scope = rights.scope;
         tx.request.is_signed = matches!(self.caller, Caller::Signed { .. });
@@ -233,7 +233,7 @@ impl Entry {
         if let Command::MoveName(MoveName { from: path, .. })
         | Command::RemoveDirectory(RemoveDirectory { path, .. }) = &self.command
         {
-            mirrored_directory::release_bucket(tx, path)?;
+            directory::release_bucket(tx, path)?;
         }
 
         let outcome = self.command.run(tx, self)?;

@@ -2,7 +2,8 @@
 
 use super::command::{Command, Proposal};
 use super::entry::Entry;
-use crate::access::{Access, bucket_setting};
+use crate::access::Access;
+use crate::bucket::setting;
 use crate::cluster::request;
 use crate::inode::bucket;
 use crate::snapshot::root;
@@ -61,7 +62,7 @@ fn check_unchanged(view: &dyn StateReader, edit: &EditSetting) -> Result<(), Met
         NewSetting::Bucket(ChangeBucket { bucket: id, change }) => {
             let info = bucket::existing(view, *id)?;
             let record = BUCKET_SETTINGS.get(view, *id)?.unwrap_or_default();
-            let acl = bucket_setting::acl(view, *id, &record)?;
+            let acl = setting::acl(view, *id, &record)?;
             SettingDigest::of_bucket(change, &info, &record.settings, &acl)
         }
         NewSetting::Schedule(request) => {

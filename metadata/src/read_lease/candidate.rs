@@ -8,12 +8,13 @@
 //!
 //! Directories that are delegated to other mounts are not even read, which would recall them.
 
+use super::invalidation::LeasePath;
 use super::read_set::WithoutNotes;
 use super::scope::{DirectoryScope, DirectoryScopes, covering_lease};
 use crate::access::{Access, GrantPaths, Permit};
-use crate::delegation;
+use crate::delegation::query;
 use crate::inode::{description, inodes, requester};
-use crate::read_lease::invalidation::LeasePath;
+use crate::query::{entry, listing};
 use crate::record::{EntryTarget, InodeRecord};
 use crate::table::{MetadataError, RowScan, StateError, StateReader};
 use crate::tree::{attribute, level, path};
@@ -62,99 +63,97 @@ pub enum CandidateMode {
     Skip,
 }
 
-impl Access<'_> {
-    /// Answers a holder's query. If `mode` is `Collect`, also collects the facts that it may
-    /// cache.
-    ///
-    /// The candidates show more than the answer, and so enlarge the read set.
-    ///
-    /// # Errors
-    /// Those of [`Access::find_entry`] and [`Access::list_level`].
-    pub fn read_leased(
-        &self,
-        query: &LeaseQuery,
-        mode: CandidateMode,
-    ) -> Result<LeasedResult, MetadataError> {
-        let mut candidates = CandidateBuilder::new(self)?;
+/// Answers a holder's query. If `mode` is `Collect`, also collects the facts that it may
+/// cache.
+///
+/// The candidates show more than the answer, and so enlarge the read set.
+///
+/// # Errors
+/// Those of [`Access::find_entry`] and [`Access::list_level`].
+pub fn read_leased(
+    access: &Access<'_>,
+    query: &LeaseQuery,
+    mode: CandidateMode,
+) -> Result<LeasedResult, MetadataError> {
+    let mut candidates = CandidateBuilder::new(access)?;
 
-        let (answer, groups) = match query {
-            LeaseQuery::Inode(id) => {
-                let reply = self.find_entry(&FileTarget::Inode(*id))?;
-                if mode == CandidateMode::Collect && reply.entry.is_some() {
-                    candidates.add_inode(*id)?;
-                }
-                (entry_answer(reply), Vec::new())
+    let (answer, groups) = match query {
+        LeaseQuery::Inode(id) => {
+            let reply = entry::find_entry(access, &FileTarget::Inode(*id))?;
+            if mode == CandidateMode::Collect && reply.entry.is_some() {
+                candidates.add_inode(*id)?;
             }
-            LeaseQuery::Alone(id) => {
-                let reply = self.find_entry(&FileTarget::Inode(*id))?;
-                if mode == CandidateMode::Collect
-                    && reply.entry.is_some()
-                    && let Some(record) = inodes::get(self.view, *id)?
-                    && record.links() > 0
+            (entry_answer(reply), Vec::new())
+        }
+        LeaseQuery::Alone(id) => {
+            let reply = entry::find_entry(access, &FileTarget::Inode(*id))?;
+            if mode == CandidateMode::Collect
+                && reply.entry.is_some()
+                && let Some(record) = inodes::get(access.view, *id)?
+                && record.links() > 0
+            {
+                candidates.add_subject(*id, record)?;
+            }
+            (entry_answer(reply), Vec::new())
+        }
+        LeaseQuery::Name { directory, name, listing } => {
+            let (reply, groups) = entry::open_entry(access, &target_in(*directory, name))?;
+            if mode == CandidateMode::Collect && is_leasable(name) {
+                candidates.add_lookup(*directory, name, reply.entry.clone())?;
+                if let Some(listing) = listing
+                    && candidates.list_ahead(*directory, &listing.after)?
+                    && let Some(root) = listing.walk_root
                 {
-                    candidates.add_subject(*id, record)?;
+                    candidates.continue_walk(*directory, root)?;
                 }
-                (entry_answer(reply), Vec::new())
             }
-            LeaseQuery::Name { directory, name, listing } => {
-                let (reply, groups) = self.open_entry(&target_in(*directory, name))?;
-                if mode == CandidateMode::Collect && is_leasable(name) {
-                    candidates.add_lookup(*directory, name, reply.entry.clone())?;
-                    if let Some(listing) = listing
-                        && candidates.list_ahead(*directory, &listing.after)?
-                        && let Some(root) = listing.walk_root
-                    {
-                        candidates.continue_walk(*directory, root)?;
-                    }
+            (entry_answer(reply), groups)
+        }
+        LeaseQuery::Page { directory, after, limit, walk_root } => {
+            let page = listing::list_level(access, &page_request(*directory, after, *limit))?;
+            if mode == CandidateMode::Collect {
+                candidates.add_page(*directory, after, page.clone())?;
+                // A program reads a directory to its end before it descends.
+                if let Some(root) = walk_root.filter(|_| !page.more) {
+                    candidates.continue_walk(*directory, root)?;
                 }
-                (entry_answer(reply), groups)
             }
-            LeaseQuery::Page { directory, after, limit, walk_root } => {
-                let page = self.list_level(&page_request(*directory, after, *limit))?;
-                if mode == CandidateMode::Collect {
-                    candidates.add_page(*directory, after, page.clone())?;
-                    // A program reads a directory to its end before it descends.
-                    if let Some(root) = walk_root.filter(|_| !page.more) {
-                        candidates.continue_walk(*directory, root)?;
-                    }
-                }
-                (LeaseAnswer::Page(page), Vec::new())
-            }
-        };
+            (LeaseAnswer::Page(page), Vec::new())
+        }
+    };
 
-        Ok(LeasedResult { answer, groups, candidates: candidates.finish() })
+    Ok(LeasedResult { answer, groups, candidates: candidates.finish() })
+}
+
+/// Returns the current state of a holder's announced items, as far as the caller may see it.
+///
+/// A directory that is announced as a whole is also listed, if one batch can have filled it.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn describe_items(
+    access: &Access<'_>,
+    items: &[CachedItem],
+) -> Result<Vec<LeaseCandidate>, MetadataError> {
+    let mut candidates = CandidateBuilder::new(access)?;
+
+    // List first, because only a complete listing lets the holder defer new names.
+    for item in items {
+        if let CachedItem::Lease(id) = item {
+            candidates.list_if_small(*id)?;
+        }
     }
 
-    /// Returns the current state of a holder's announced items, as far as the caller may see it.
-    ///
-    /// A directory that is announced as a whole is also listed, if one batch can have filled it.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
-    pub fn describe_items(
-        &self,
-        items: &[CachedItem],
-    ) -> Result<Vec<LeaseCandidate>, MetadataError> {
-        let mut candidates = CandidateBuilder::new(self)?;
-
-        // List first, because only a complete listing lets the holder defer new names.
-        for item in items {
-            if let CachedItem::Lease(id) = item {
-                candidates.list_if_small(*id)?;
-            }
+    for item in items {
+        if candidates.is_full() || !candidates.may_search() {
+            break;
         }
-
-        for item in items {
-            if candidates.is_full() || !candidates.may_search() {
-                break;
-            }
-            match item {
-                CachedItem::Name(directory, text) => candidates.look_up(*directory, text)?,
-                CachedItem::Inode(id) | CachedItem::Lease(id) => candidates.add_inode(*id)?,
-            }
+        match item {
+            CachedItem::Name(directory, text) => candidates.look_up(*directory, text)?,
+            CachedItem::Inode(id) | CachedItem::Lease(id) => candidates.add_inode(*id)?,
         }
-        Ok(candidates.finish())
     }
+    Ok(candidates.finish())
 }
 
 /// A candidate whose names are still being collected.
@@ -192,7 +191,7 @@ impl<'a> CandidateBuilder<'a> {
             access,
             view: access.view,
             scopes: DirectoryScopes::default(),
-            has_delegations: delegation::query::has_delegations(access.view)?,
+            has_delegations: query::has_delegations(access.view)?,
             grant_paths: None,
             candidates: BTreeMap::new(),
             bytes: 0,
@@ -224,7 +223,7 @@ impl<'a> CandidateBuilder<'a> {
             return Ok(false);
         }
 
-        let delegation = delegation::query::of_directory(self.view, directory)?;
+        let delegation = query::of_directory(self.view, directory)?;
         Ok(delegation
             .is_some_and(|(_, record)| !record.belongs_to(self.access.user(), self.access.mount)))
     }

@@ -1,15 +1,16 @@
 //! Derives a log entry's effect on leases by comparing its rows with their old values.
 
 use super::conflict;
+use super::invalidation::{AppliedChange, Invalidation, LeasePath};
 use super::read_set::{Note, TrackedView};
 use super::row_kind::RowKind;
 use super::scope::covering_lease;
-use crate::cluster::{admission, query};
+use crate::cluster::query;
 use crate::delegation::{self, grant};
+use crate::identity::holder;
 use crate::inode::{bucket, description, fence, grants, inodes, mark, public_access};
 use crate::log::command::Command;
 use crate::log::entry::{AppliedEntry, Entry, apply};
-use crate::read_lease::invalidation::{AppliedChange, Invalidation, LeasePath};
 use crate::record::{InodeRecord, MarkedDirectories};
 use crate::state::{
     ACCOUNTS, BUCKET_SETTINGS, BUCKETS, DELEGATED, ENTRIES, GRANTED_BY, GRANTED_TO, GRANTS, INODES,
@@ -327,7 +328,7 @@ impl Comparison<'_> {
     fn handle_revocation(&mut self, revoked: Revoked) -> Result<(), StateError> {
         match revoked {
             Revoked::User(user) => self.invalidate(Invalidation::User(user)),
-            Revoked::Key(key) => match admission::accepted_holder(self.before, key)? {
+            Revoked::Key(key) => match holder::accepted_holder(self.before, key)? {
                 Some(KeyHolder { role: Role::Client | Role::Admin, name, .. }) => {
                     self.invalidate(Invalidation::User(name));
                 }

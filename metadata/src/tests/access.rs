@@ -101,7 +101,7 @@ impl Machine {
 
     /// Returns a user's rights on a name, as text such as `list,read`.
     fn rights(&self, user: &str, text: &str) -> String {
-        self.query_as(user, |access| access.find_entry(&by_name(text)))
+        self.query_as(user, |access| crate::find_entry(access, &by_name(text)))
             .map_or(Rights::NONE, |lookup| lookup.rights)
             .to_string()
     }
@@ -157,7 +157,7 @@ fn rights_are_the_union_of_the_grants_along_the_path() {
 
     let visible_grants = |user| {
         let grants = machine.query_as(user, |access| {
-            access.show_grants(&ShowGrants { target: by_name("a/b"), skipped: 0 })
+            crate::show_grants(access, &ShowGrants { target: by_name("a/b"), skipped: 0 })
         });
         Vec::from_iter(
             grants
@@ -173,9 +173,7 @@ fn rights_are_the_union_of_the_grants_along_the_path() {
     );
     // The admin sees all four grants on the path to `a/b`, so skipping two leaves two.
     assert_eq!(
-        machine
-            .access()
-            .show_grants(&ShowGrants { target: by_name("a/b"), skipped: 2 })
+        crate::show_grants(&machine.access(), &ShowGrants { target: by_name("a/b"), skipped: 2 })
             .unwrap()
             .len(),
         2
@@ -191,7 +189,7 @@ fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
         ["home/alice/pay", "home/alice/none", "home/alice/pay/below", "home/alice", "home/nobody"]
     {
         assert_eq!(
-            machine.query_as("mallory", |access| access.stat(&by_name(text))),
+            machine.query_as("mallory", |access| crate::stat(access, &by_name(text))),
             denied("mallory", Right::Read, text)
         );
         let delete = DeleteFile { path: path(text), expected: None };
@@ -205,7 +203,7 @@ fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
     // Alice's inodes look exactly like inode 999, which does not exist.
     for id in [file.inode, machine.inode("home/alice"), InodeId(999)] {
         let lookup =
-            machine.query_as("mallory", |access| access.find_entry(&FileTarget::Inode(id)));
+            machine.query_as("mallory", |access| crate::find_entry(access, &FileTarget::Inode(id)));
         assert_eq!(
             lookup,
             Ok(FoundEntry {
@@ -250,12 +248,13 @@ fn a_batch_locates_only_the_blobs_that_the_caller_may_read() {
         [("reader", "read", vec![blob]), ("lister", "list", vec![])]
     {
         machine.grant("home/alice", self::user(user), rights).unwrap();
-        let locations = machine.query_as(user, |access| access.locate_blobs(&request)).unwrap();
+        let locations =
+            machine.query_as(user, |access| crate::locate_blobs(access, &request)).unwrap();
         assert_eq!(Vec::from_iter(locations.into_keys()), expected_blobs, "{user}");
     }
 
     let request = LocateBlobs { blobs: vec![blob; dfs_core::limit::LOCATE_BLOBS_MAX + 1] };
-    assert!(machine.query_as("reader", |access| access.locate_blobs(&request)).is_err());
+    assert!(machine.query_as("reader", |access| crate::locate_blobs(access, &request)).is_err());
 }
 
 #[test]
@@ -283,16 +282,17 @@ fn without_list_an_id_shows_no_name_and_without_read_no_bytes() {
     for (user, rights) in [("reader", "read"), ("writer", "write"), ("lister", "list")] {
         machine.grant("home/alice", self::user(user), rights).unwrap();
         // Only the lister sees the name. Only the writer cannot see the extended attributes.
-        let info = machine.query_as(user, |access| access.stat(&by_id)).unwrap();
+        let info = machine.query_as(user, |access| crate::stat(access, &by_id)).unwrap();
         assert_eq!(
             (info.name == hidden_name, info.extended.0.is_empty()),
             (user != "lister", user == "writer"),
             "{user}"
         );
 
-        let (_, groups) =
-            machine.query_as(user, |access| access.open_entry(&by_name("home/alice/pay"))).unwrap();
-        let locations = machine.query_as(user, |access| access.locate(&locate));
+        let (_, groups) = machine
+            .query_as(user, |access| crate::open_entry(access, &by_name("home/alice/pay")))
+            .unwrap();
+        let locations = machine.query_as(user, |access| crate::locate(access, &locate));
         assert_eq!([!groups.is_empty(), locations.is_ok()], [user == "reader"; 2], "{user}");
     }
 
@@ -309,8 +309,9 @@ fn a_link_gives_no_new_right_and_a_file_is_judged_at_any_of_its_names() {
     machine.link(file.inode, "home/alice/shared/pay").unwrap();
     machine.grant("home/alice/shared", user("mallory"), "list,read").unwrap();
 
-    let info =
-        machine.query_as("mallory", |access| access.stat(&FileTarget::Inode(file.inode))).unwrap();
+    let info = machine
+        .query_as("mallory", |access| crate::stat(access, &FileTarget::Inode(file.inode)))
+        .unwrap();
     assert_eq!(info.name, FileName::of_nameless(file.inode), "the first name stays hidden");
 
     // Once the file is in the trash, mallory still cannot link it into her own home.
@@ -407,13 +408,15 @@ fn locks_need_rights_and_nobody_locks_the_future_files_of_others() {
     // Alice sees neither mallory's session nor its locks, and mallory sees no file names.
     let sessions = |user| {
         machine
-            .query_as(user, |access| access.list_sessions(&ListSessions { after: None }))
+            .query_as(user, |access| crate::list_sessions(access, &ListSessions { after: None }))
             .unwrap()
             .len()
     };
     let claims = |user| {
         machine
-            .query_as(user, |access| access.list_claims(&ListClaims { session, after: None }))
+            .query_as(user, |access| {
+                crate::list_claims(access, &ListClaims { session, after: None })
+            })
             .unwrap()
     };
     assert_eq!((sessions("mallory"), sessions("alice"), claims("alice")), (1, 0, vec![]));
@@ -439,7 +442,7 @@ fn a_removed_user_can_do_nothing_and_its_name_is_never_used_again() {
     );
 
     machine.once(RemoveUser { name: "alice".to_owned() }).unwrap();
-    assert_eq!(machine.query_as("alice", |access| access.who_am_i()), Err(Refusal::Revoked));
+    assert_eq!(machine.query_as("alice", crate::who_am_i), Err(Refusal::Revoked));
     assert_eq!(
         machine.as_user("alice", |machine| machine.delete(1, "home/alice/pay")),
         Err(Refusal::Revoked)
@@ -486,7 +489,9 @@ fn a_directory_with_a_grant_stays_and_its_grants_rest_while_it_is_in_the_trash()
 
     // Returns true if bob can see the deleted file, which needs his grant on its directory.
     let sees = |machine: &Machine| {
-        machine.query_as("bob", |access| access.stat(&FileTarget::Inode(file.inode))).is_ok()
+        machine
+            .query_as("bob", |access| crate::stat(access, &FileTarget::Inode(file.inode)))
+            .is_ok()
     };
     assert!(sees(&machine));
 
@@ -519,8 +524,8 @@ fn an_observer_sees_a_name_only_with_list() {
         let request = CountCopies { without: None, after: None };
         let (events, counts) = machine.query_as(user, |access| {
             Ok((
-                access.events(0, FormatLevel::NEWEST)?,
-                access.count_copies(request, &BTreeMap::new())?,
+                crate::events(access, 0, FormatLevel::NEWEST)?,
+                crate::count_copies(access, request, &BTreeMap::new())?,
             ))
         })?;
         Ok([
@@ -553,7 +558,7 @@ fn a_check_reads_a_few_keys_per_level_however_many_users_and_grants_there_are() 
             machine.state.touched.set(0);
             machine.upload(&text, 0);
             let upload_cost = machine.state.touched.replace(0);
-            machine.access().open_entry(&by_name(&text)).unwrap();
+            crate::open_entry(&machine.access(), &by_name(&text)).unwrap();
             [upload_cost, machine.state.touched.get()]
         })
     };

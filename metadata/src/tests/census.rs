@@ -1,9 +1,9 @@
 //! Tests the census, and the assessments that rely on it. `coding` does so with stripes.
 
-use super::super::inspect::{GroupRecord, PlacedNode, find_census_error};
-use super::super::replica::census::settle;
 use super::domains::{join_at, on_hosts};
 use super::*;
+use crate::inspect::{GroupRecord, PlacedNode, find_census_error};
+use crate::replica::census::settle;
 use dfs_core::health::NodeDoubts;
 use dfs_core::limit::CENSUS_PAGE_GROUPS;
 use dfs_core::placement::location::Location;
@@ -40,7 +40,8 @@ pub fn live_except(machine: &Machine, dead: &[u64]) -> LiveNodes {
 fn assess(machine: &Machine, mut request: AssessCopies, live: &LiveNodes) -> AssessedCopies {
     let mut sum = AssessedCopies::default();
     loop {
-        let page = machine.access().assess_copies(&request, &census_of(machine), live).unwrap();
+        let page =
+            crate::assess_copies(&machine.access(), &request, &census_of(machine), live).unwrap();
         sum.totals += page.totals;
         sum.read_groups += page.read_groups;
         request.after = page.next;
@@ -59,7 +60,8 @@ fn walk(machine: &Machine, without: Option<NodeId>, live: &LiveNodes) -> ChunkTo
     let mut totals = ChunkTotals::default();
     let mut after = None;
     loop {
-        let page = machine.access().count_copies(CountCopies { without, after }, live).unwrap();
+        let page =
+            crate::count_copies(&machine.access(), CountCopies { without, after }, live).unwrap();
         totals += page.totals;
         after = page.next;
         if after.is_none() {
@@ -166,7 +168,8 @@ fn a_disk_that_fails_during_an_assessment_is_read_too() {
 
     let request = AssessCopies { method: CountMethod::Census, ..quick(None) };
     let live = live_except(&machine, &[5, 6]);
-    let first = machine.access().assess_copies(&request, &census_of(&machine), &live).unwrap();
+    let first =
+        crate::assess_copies(&machine.access(), &request, &census_of(&machine), &live).unwrap();
 
     let request = AssessCopies { after: first.next, ..request };
     let rest = assess(&machine, request, &live_except(&machine, &[4, 5, 6]));
@@ -182,7 +185,7 @@ fn a_node_is_not_dispensable_because_of_a_disk_that_has_failed_since() {
     let page = |after, dead: &[u64]| {
         let request = AssessCopies { method: CountMethod::Census, after, ..quick(Some(1)) };
         let live = live_except(&machine, dead);
-        machine.access().assess_copies(&request, &census_of(&machine), &live).unwrap()
+        crate::assess_copies(&machine.access(), &request, &census_of(&machine), &live).unwrap()
     };
 
     // The first page reads the groups of node 5, and relies on node 3 for the first file.

@@ -61,7 +61,7 @@ fn an_upload_is_placed_by_its_size_unless_its_directory_has_a_class() {
         ("fast/new/a", None, DiskClass::Ssd),
     ] {
         let request = CreateBlob { size_hint, ..create_request(1, name) };
-        let need = machine.access().creation_state(&request).unwrap();
+        let need = crate::creation_state(&machine.access(), &request).unwrap();
         assert!(
             matches!(need, PlacementNeed::Needed(need) if need.class == expected),
             "{request:?}"

@@ -1,7 +1,7 @@
 //! Helpers that act like a client: they build commits, upload their bytes and query files.
 
-use super::super::blob::uses::BlobUsers;
 use super::*;
+use crate::blob::uses::BlobUsers;
 use dfs_core::model::IfNotEmpty;
 use std::ops::Range;
 
@@ -336,7 +336,7 @@ impl Machine {
         let request = LocateGroups { inode, blob, first: GroupIndex(0), limit: 64 };
         // Only the `Access` layer resolves the ids of files inside snapshots.
         query(if inode.is_in_snapshots() {
-            self.access().locate(&request)
+            crate::locate(&self.access(), &request)
         } else {
             locate(&self.state, &request)
         })
@@ -407,7 +407,7 @@ impl Machine {
 
         loop {
             let request = ListDeleted { prefix: prefix.into(), whole_name: false, after, limit };
-            let page = self.access().list_deleted(timestamp(self.now), &request).unwrap();
+            let page = crate::list_deleted(&self.access(), timestamp(self.now), &request).unwrap();
             assert!(page.files.len() <= limit as usize);
             files.extend(page.files);
 

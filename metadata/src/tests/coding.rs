@@ -799,7 +799,7 @@ fn a_disk_is_needed_while_a_salvage_needs_its_damaged_shard() {
         record(&mut leader.machine, holder, vec![Receipt::of_damage(shard.chunk, shard.epoch)]);
 
         let request = CountCopies { without: Some(shards[0].copies[0].node), after: None };
-        let page = leader.machine.access().count_copies(request, &live_nodes).unwrap();
+        let page = crate::count_copies(&leader.machine.access(), request, &live_nodes).unwrap();
         assert_eq!(page.totals.unavailable, unavailable_chunks);
     }
 }

@@ -69,7 +69,8 @@ fn a_page_of_files_at_risk_fits_a_message_however_long_their_names_are() {
     let mut chunks = 0;
     loop {
         let page =
-            machine.access().count_copies(request, &std::collections::BTreeMap::new()).unwrap();
+            crate::count_copies(&machine.access(), request, &std::collections::BTreeMap::new())
+                .unwrap();
         assert!(dfs_core::wire::encode(&page).len() < MESSAGE_BYTES_MAX);
         files += page.files.len();
         chunks += page.totals.chunks as usize;

@@ -101,7 +101,8 @@ impl Machine {
             limits: KeyLimits::default(),
         };
         let command =
-            query(self.access().seal_access_key(request, self.log.len() as u64, START)).unwrap();
+            query(crate::seal_access_key(&self.access(), request, self.log.len() as u64, START))
+                .unwrap();
         self.once_with_key(sender, command).unwrap().signer()
     }
 
@@ -145,9 +146,12 @@ impl Machine {
         loop {
             let request =
                 ListCredentials { after: credentials.last().map(|last| last.credential.id()) };
-            let page =
-                query(self.access().list_credentials(&request, WallTime(START.0 + self.now)))
-                    .unwrap();
+            let page = query(crate::list_credentials(
+                &self.access(),
+                &request,
+                WallTime(START.0 + self.now),
+            ))
+            .unwrap();
             if page.is_empty() {
                 return credentials;
             }
@@ -292,7 +296,9 @@ fn long_lists_have_each_credential_once() {
             imported: None,
             limits: KeyLimits::default(),
         };
-        machine.once(query(machine.access().seal_access_key(request, 0, START)).unwrap()).unwrap();
+        machine
+            .once(query(crate::seal_access_key(&machine.access(), request, 0, START)).unwrap())
+            .unwrap();
     }
 
     let credentials = machine.credentials();
@@ -368,9 +374,11 @@ fn an_access_key_ends_with_the_key_and_with_the_user_that_made_it() {
         end(&mut machine);
         assert_eq!((machine.accepts(&stolen_key), machine.accepts(&other_key)), (false, true));
         for user in [None, Some("alice".to_owned())] {
-            let keys =
-                query(machine.access().list_access_keys(&ListAccessKeys { user, after: None }))
-                    .unwrap();
+            let keys = query(crate::list_access_keys(
+                &machine.access(),
+                &ListAccessKeys { user, after: None },
+            ))
+            .unwrap();
             assert_eq!(
                 Vec::from_iter(keys.iter().map(AccessKeyInfo::signer)),
                 std::slice::from_ref(&other_key)

@@ -1,7 +1,7 @@
 //! Checks that decoders accept the encoders' output, and never panic on other input.
 
-use super::super::record::{EntryTarget, GroupRecord, InodePlace, InodeRecord, Link, PlacedNode};
 use super::*;
+use crate::record::{EntryTarget, GroupRecord, InodePlace, InodeRecord, Link, PlacedNode};
 use crate::repair::{GroupScan, ScanRange};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -150,7 +150,7 @@ proptest! {
         }
 
         let request = ListDeleted { prefix: "".into(), whole_name: false, after: None, limit: 10 };
-        let _ = machine.access().list_deleted(timestamp(machine.now), &request);
+        let _ = crate::list_deleted(&machine.access(), timestamp(machine.now), &request);
 
         for range in [ScanRange::All, ScanRange::OnReplacedStores, ScanRange::OnNode(NodeId(1))] {
             let scan = GroupScan { range, after: None, number: 0 };

@@ -257,7 +257,7 @@ fn the_writers_of_a_source_are_the_queues_and_uploads_inside_it() {
     machine.ask_for(ALICE, NewFiles, "top/d/sub").unwrap();
     machine.ask_for(BOB, NewFiles, "top/e").unwrap();
 
-    let writers = machine.access().stored_writers(machine.inode("top/d")).unwrap();
+    let writers = crate::stored_writers(&machine.access(), machine.inode("top/d")).unwrap();
     assert_eq!(writers, [Queue("alice".to_owned()), Upload("top/d/new".parse().unwrap())]);
 }
 
@@ -374,7 +374,7 @@ fn delegations_are_listed_and_their_failures_are_events() {
     let (mut machine, id) = with_delegation(WriteBack);
     let mut count_for = |user, after| {
         machine.as_user(user, |machine| {
-            machine.access().list_delegations(&ListDelegations { after }).unwrap().len()
+            crate::list_delegations(&machine.access(), &ListDelegations { after }).unwrap().len()
         })
     };
     assert_eq!([ADMIN, "alice", "bob"].map(|user| count_for(user, None)), [1, 1, 0]);

@@ -124,10 +124,11 @@ fn uploads(
     limit: u32,
 ) -> (Vec<(String, u64)>, bool) {
     let after = after.map(|(text, blob)| (name(text), blob));
-    let page = machine
-        .access()
-        .list_uploads(&ListUploads { prefix: prefix.into(), after, limit })
-        .unwrap();
+    let page = crate::list_uploads(
+        &machine.access(),
+        &ListUploads { prefix: prefix.into(), after, limit },
+    )
+    .unwrap();
     (
         page.uploads.into_iter().map(|upload| (upload.name.to_string(), upload.blob.0)).collect(),
         page.more,
@@ -172,7 +173,7 @@ fn open_uploads_are_listed_by_name_newest_first_until_they_are_committed() {
         size_hint: Some(99),
         idle_ms: 4_000,
     };
-    assert_eq!(machine.access().list_uploads(&page_request).unwrap().uploads, [expected]);
+    assert_eq!(crate::list_uploads(&machine.access(), &page_request).unwrap().uploads, [expected]);
 
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     machine.commit(finished_upload(blob, 1, u64::from(CHUNK), reports)).unwrap();

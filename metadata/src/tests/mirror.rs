@@ -62,7 +62,8 @@ impl Machine {
 
     /// Returns the state of the directory `r` as a mirror target.
     fn target(&self) -> TargetRole {
-        let status = self.access().show_mirror(&ShowMirror { directory: by_name("r") }).unwrap();
+        let status =
+            crate::show_mirror(&self.access(), &ShowMirror { directory: by_name("r") }).unwrap();
         status.mirror.unwrap().target().unwrap().clone()
     }
 
@@ -304,10 +305,11 @@ fn the_checkpoint_has_the_id_of_its_goal_and_stays_only_if_it_is_held() {
         machine.run_round(goal(id), |_| ()).unwrap();
     }
 
-    let snapshots = machine
-        .access()
-        .list_snapshots(&ListSnapshots { directory: by_name("r"), after: None })
-        .unwrap();
+    let snapshots = crate::list_snapshots(
+        &machine.access(),
+        &ListSnapshots { directory: by_name("r"), after: None },
+    )
+    .unwrap();
     assert_eq!(
         Vec::from_iter(snapshots.iter().map(|snapshot| (&snapshot.name[..], snapshot.id.0))),
         [(&held_name[..], 1), (LATEST_SNAPSHOT, 3)]
@@ -336,7 +338,8 @@ fn the_schedule_of_a_target_takes_only_complete_rounds() {
 
     // The scheduled snapshot keeps the file that later rounds deleted, and the mirror's user cannot
     // delete it.
-    machine.access().stat(&by_name(&format!("r/.snapshots/{scheduled_name}/d/a"))).unwrap();
+    crate::stat(&machine.access(), &by_name(&format!("r/.snapshots/{scheduled_name}/d/a")))
+        .unwrap();
     assert!(
         machine
             .as_user(SITE, |machine| machine.change_snapshot(
@@ -416,9 +419,10 @@ fn only_a_round_sets_facts_exactly() {
 
     // The round's snapshot has the new values. `trace_inode` finds only inodes inside that
     // snapshot.
-    let file = machine.access().stat(&by_name("r/.snapshots/latest/d/a")).unwrap();
-    let trace =
-        machine.access().trace_inode(TraceInode { revision: file.revision() }).unwrap().unwrap();
+    let file = crate::stat(&machine.access(), &by_name("r/.snapshots/latest/d/a")).unwrap();
+    let trace = crate::trace_inode(&machine.access(), TraceInode { revision: file.revision() })
+        .unwrap()
+        .unwrap();
     assert_eq!(
         (file.attributes, &trace.name[..], trace.digests),
         (facts.attributes, &b"d/a"[..], facts.digests)
@@ -426,10 +430,11 @@ fn only_a_round_sets_facts_exactly() {
 
     for inode in [outside_facts.inode, InodeId::ROOT] {
         assert_eq!(
-            machine
-                .access()
-                .trace_inode(TraceInode { revision: Revision { inode, ..file.revision() } })
-                .unwrap(),
+            crate::trace_inode(
+                &machine.access(),
+                TraceInode { revision: Revision { inode, ..file.revision() } }
+            )
+            .unwrap(),
             None
         );
     }
@@ -523,7 +528,7 @@ fn a_failback_keeps_what_only_this_site_has() {
     machine.create_empty("r/late").unwrap();
     assert_eq!(machine.change_role(add(common, None)), refused(Diverged));
     machine.change_role(add(common, Some("lost"))).unwrap();
-    machine.access().stat(&by_name("r/.snapshots/lost/late")).unwrap();
+    crate::stat(&machine.access(), &by_name("r/.snapshots/lost/late")).unwrap();
     assert_eq!(
         machine.change_snapshot("r", "lost", SnapshotAction::Delete),
         Err(SnapshotRefusal::Held.into())
@@ -651,7 +656,7 @@ fn the_user_of_a_mirror_has_only_its_own_grants_and_ends_with_its_target() {
 fn a_lookup_says_that_a_name_is_read_only() {
     let mut machine = with_target();
     let is_read_only = |machine: &Machine, target: FileTarget| {
-        let lookup = machine.access().find_entry(&target).unwrap();
+        let lookup = crate::find_entry(&machine.access(), &target).unwrap();
         assert_ne!(lookup.rights.has(Right::Write), lookup.is_read_only);
         lookup.is_read_only
     };

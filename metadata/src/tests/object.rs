@@ -84,7 +84,8 @@ impl Machine {
             limits: KeyLimits::default(),
         };
 
-        let command = query(self.access().seal_access_key(request, self.log.len() as u64, START))?;
+        let command =
+            query(crate::seal_access_key(&self.access(), request, self.log.len() as u64, START))?;
         self.once(command)
     }
 
@@ -195,7 +196,7 @@ impl Bucket {
             locates: true,
         };
         let access = query(Access::of(&self.machine.state, &self.machine.caller()))?;
-        Ok(query(access.open_object(&request))?.0)
+        Ok(query(crate::open_object(&access, &request))?.0)
     }
 
     fn keys(&self, prefix: &str, delimiter: &str, limit: u32) -> KeySelection {
@@ -210,10 +211,10 @@ impl Bucket {
 
     /// Returns all versions as `key=content`, and delete markers as `key=-`.
     fn versions(&self) -> Vec<String> {
-        let page = self
-            .machine
-            .access()
-            .list_versions(&ListVersions { keys: self.keys("", "", 1000), after: None });
+        let page = crate::list_versions(
+            &self.machine.access(),
+            &ListVersions { keys: self.keys("", "", 1000), after: None },
+        );
         let text = |item| match item {
             KeyItem::One(ObjectSummary { key, digests: Some(object_digests), .. }) => {
                 format!("{key}={}", object_digests.etag.digest[0])
@@ -355,7 +356,7 @@ fn every_interface_keeps_versions_and_none_edits_them() {
     }
     assert_eq!(machine.once(move_of("pics", "other")), refused(BucketRefusal::IsBucket));
 
-    let is_sealed = |text| machine.access().find_entry(&by_name(text)).unwrap().is_sealed;
+    let is_sealed = |text| crate::find_entry(&machine.access(), &by_name(text)).unwrap().is_sealed;
     assert_eq!(
         ["pics", "pics/d/a", "pics/new/b", "outside"].map(is_sealed),
         [true, true, true, false]

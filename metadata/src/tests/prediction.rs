@@ -17,12 +17,12 @@ struct WholeTree<'m>(&'m Machine);
 
 impl KnownTree for WholeTree<'_> {
     fn find(&mut self, id: InodeId) -> Option<FoundEntry> {
-        self.0.access().find_entry(&FileTarget::Inode(id)).ok()
+        crate::find_entry(&self.0.access(), &FileTarget::Inode(id)).ok()
     }
 
     fn look_up(&mut self, directory: InodeId, name: &FileName) -> Option<FoundEntry> {
         let path = FilePath::in_directory(directory, name.clone());
-        self.0.access().find_entry(&FileTarget::Path(path)).ok()
+        crate::find_entry(&self.0.access(), &FileTarget::Path(path)).ok()
     }
 
     fn directory_of(&mut self, file: InodeId) -> Option<InodeId> {

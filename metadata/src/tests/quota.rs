@@ -1,7 +1,7 @@
 //! A quota refuses exactly the requests that raise usage above its limit.
 
-use super::super::inode::usage::QuotaUsage;
 use super::*;
+use crate::inode::usage::QuotaUsage;
 
 /// Returns a quota that limits only bytes.
 pub fn bytes(limit: u64) -> Quota {
@@ -136,7 +136,10 @@ fn unused_bytes_can_reach_twice_the_quota_and_then_a_merge_makes_space() {
     });
     assert_eq!(assert_over_quota(machine.store("q/d", 1)).used, 270);
 
-    let quota = machine.access().list_quotas(&ListQuotas { after: None }).unwrap().quotas.remove(0);
+    let quota = crate::list_quotas(&machine.access(), &ListQuotas { after: None })
+        .unwrap()
+        .quotas
+        .remove(0);
     let names = wasteful_files(&machine.state, &quota).unwrap();
     assert!(
         quota.is_wasteful() && names.iter().map(ToString::to_string).eq(["q/c", "q/b", "q/a"]),

@@ -7,7 +7,11 @@ pub use coherence::check_last_entries;
 use super::access::user;
 use super::recovery::recover;
 use super::*;
-use crate::{AppliedChange, CandidateMode, Invalidation, LeasePath, ReadSet};
+use crate::AppliedChange;
+use crate::CandidateMode;
+use crate::Invalidation;
+use crate::LeasePath;
+use crate::ReadSet;
 use dfs_core::format::encoding;
 use dfs_core::lease::read_lease::LeaseCache;
 use dfs_core::limit::{LEASE_FACTS_BYTES_MAX, LISTED_AHEAD_MAX, REQUEST_KEPT_MS};
@@ -30,7 +34,11 @@ fn listing(directory: InodeId, walk_root: Option<InodeId>) -> LeaseQuery {
 }
 
 fn read(view: &dyn StateReader, user: &str, request: &LeaseQuery) -> Result<LeasedResult, Refusal> {
-    query(query(Access::of(view, &caller(user)))?.read_leased(request, CandidateMode::Collect))
+    query(crate::read_leased(
+        &query(Access::of(view, &caller(user)))?,
+        request,
+        CandidateMode::Collect,
+    ))
 }
 
 fn answer(
@@ -38,8 +46,12 @@ fn answer(
     user: &str,
     request: &LeaseQuery,
 ) -> Result<LeaseAnswer, Refusal> {
-    Ok(query(query(Access::of(view, &caller(user)))?.read_leased(request, CandidateMode::Skip))?
-        .answer)
+    Ok(query(crate::read_leased(
+        &query(Access::of(view, &caller(user)))?,
+        request,
+        CandidateMode::Skip,
+    ))?
+    .answer)
 }
 
 /// Returns true if a reply with this read set waits for the recalls of `change`.
@@ -332,10 +344,10 @@ fn announced_items_are_described_only_to_those_who_may_see_them() {
     ];
 
     machine.user = "bob";
-    assert_eq!(machine.access().describe_items(&items).unwrap(), []);
+    assert_eq!(crate::describe_items(&machine.access(), &items).unwrap(), []);
 
     machine.user = "alice";
-    let candidates = machine.access().describe_items(&items).unwrap();
+    let candidates = crate::describe_items(&machine.access(), &items).unwrap();
     let [parent, child] = &candidates[..] else { panic!("{candidates:?}") };
     assert_eq!(parent.facts.names.len(), 3);
     assert_eq!(child.facts.listed, Some(ListedRange { after: "".into(), through: None }));

@@ -132,7 +132,7 @@ fn the_ages_of_a_deleted_file_include_the_outage_but_not_the_jump() {
     let mut now = timestamp(machine.now);
     now.wall.0 += 60_000;
     let request = ListDeleted { prefix: "file".into(), whole_name: true, after: None, limit: 1 };
-    let file = machine.access().list_deleted(now, &request).unwrap().files.remove(0);
+    let file = crate::list_deleted(&machine.access(), now, &request).unwrap().files.remove(0);
     assert_eq!((file.removed_ms, file.written_ms), (60_000, Some(61_000)));
     assert_eq!(file.left_ms, delete_grace_ms());
 }

@@ -28,7 +28,10 @@ fn locate_from(
 /// unchanged.
 fn assert_no_takeover(machine: &mut Machine, request: TakeOverUpload, expected: FoundUpload) {
     let before = machine.state.pairs.clone();
-    assert_eq!(machine.access().resumption_state(&request).unwrap(), Some(expected.clone()));
+    assert_eq!(
+        crate::resumption_state(&machine.access(), &request).unwrap(),
+        Some(expected.clone())
+    );
     assert_eq!(machine.apply(request).unwrap(), expected);
     assert_eq!(machine.state.pairs, before);
 }
@@ -46,7 +49,7 @@ fn a_resumed_upload_is_closed_to_its_earlier_run() {
 
     let request = resume_request(2, "a", SIZE);
     // `None` means that the takeover needs a log entry.
-    assert_eq!(machine.access().resumption_state(&request).unwrap(), None);
+    assert_eq!(crate::resumption_state(&machine.access(), &request).unwrap(), None);
     let resumption =
         FoundUpload::Resumed(ResumedUpload { blob, replication: 3, groups: 2, reported: 16 });
     assert_eq!(machine.apply(request.clone()).unwrap(), resumption);
@@ -202,10 +205,11 @@ fn later_uploads_of_the_same_name_do_not_hide_an_upload() {
 
     // The two pages list all 300 uploads of `a`, newest first.
     let page = |after| {
-        machine
-            .access()
-            .list_uploads(&ListUploads { prefix: "".into(), after, limit: 200 })
-            .unwrap()
+        crate::list_uploads(
+            &machine.access(),
+            &ListUploads { prefix: "".into(), after, limit: 200 },
+        )
+        .unwrap()
     };
     let first = page(None);
     let second = page(first.uploads.last().map(|last| (last.name.clone(), last.blob)));

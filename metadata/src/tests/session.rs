@@ -390,7 +390,7 @@ fn an_expired_session_stays_ended_after_a_test_has_found_no_conflict() {
         waits: false,
     };
     // The query also returns a command that drops the expired sessions whose locks it ignored.
-    let (conflict, forget) = query(machine.access().test_lock(&test)).unwrap();
+    let (conflict, forget) = query(crate::test_lock(&machine.access(), &test)).unwrap();
     assert_eq!((conflict, &forget.sessions[..]), (None, &[session][..]));
 
     machine.execute(Entry { caller: Caller::Cluster, ..machine.entry(forget) }).unwrap();
@@ -477,7 +477,8 @@ fn locks_on_a_wal_index_exclude_all_locks_of_other_sessions() {
         assert_eq!(claim(&mut machine, second, &file, Some(&locks)), Ok(false));
     }
 
-    let event = query(machine.access().explain_conflict(Some(second), file.inode)).unwrap();
+    let event =
+        query(crate::explain_conflict(&machine.access(), Some(second), file.inode)).unwrap();
     assert!(matches!(event, Some(Decision::WalIndexRefused { session, .. }) if session == first));
 
     // The first session is not restricted, and cannot resume once the second has taken over.

@@ -51,7 +51,7 @@ impl Machine {
         let mut request = ListFiles { prefix: prefix.into(), after: None, limit: 3 };
 
         loop {
-            let page = self.access().list(&request).unwrap();
+            let page = crate::list(&self.access(), &request).unwrap();
             for entry in &page.entries {
                 let origins = match entry {
                     ListEntry::File(file) => self.byte_origins(file).unwrap(),
@@ -84,7 +84,7 @@ impl Machine {
         let mut differences = Vec::new();
 
         loop {
-            let page = self.access().diff_snapshots(&request).unwrap();
+            let page = crate::diff_snapshots(&self.access(), &request).unwrap();
             differences.extend(page.differences);
             request.after = page.next;
             if request.after.is_none() {
@@ -100,26 +100,30 @@ impl Machine {
         start: Revision,
         relative_name: Option<&str>,
     ) -> Result<Option<ListEntry>, Refusal> {
-        query(
-            self.access()
-                .open_in_snapshot(&OpenInSnapshot { start, name: relative_name.map(name) }),
-        )
+        query(crate::open_in_snapshot(
+            &self.access(),
+            &OpenInSnapshot { start, name: relative_name.map(name) },
+        ))
         .map(|reply| reply.0.entry)
     }
 
     /// Lists the names in a directory of a snapshot.
     fn list_past(&self, directory: Revision) -> Result<Vec<String>, Refusal> {
-        let page = query(self.access().list_in_snapshot(&ListInSnapshot {
-            directory,
-            after: None,
-            limit: 9,
-        }))?;
+        let page = query(crate::list_in_snapshot(
+            &self.access(),
+            &ListInSnapshot { directory, after: None, limit: 9 },
+        ))?;
         Ok(page.entries.iter().map(|entry| entry.text().to_string()).collect())
     }
 
     /// Returns the id of a file or directory under `.snapshots`.
     fn past_id(&self, name: &str) -> Revision {
-        self.access().find_entry(&by_name(name)).unwrap().entry.unwrap().in_snapshot().unwrap()
+        crate::find_entry(&self.access(), &by_name(name))
+            .unwrap()
+            .entry
+            .unwrap()
+            .in_snapshot()
+            .unwrap()
     }
 
     /// Returns the number of old rows that snapshots preserve.
@@ -128,10 +132,11 @@ impl Machine {
     }
 
     pub(super) fn snapshot_names(&self, directory: &str) -> Vec<String> {
-        let snapshots = self
-            .access()
-            .list_snapshots(&ListSnapshots { directory: by_name(directory), after: None })
-            .unwrap();
+        let snapshots = crate::list_snapshots(
+            &self.access(),
+            &ListSnapshots { directory: by_name(directory), after: None },
+        )
+        .unwrap();
         snapshots.into_iter().map(|info| info.name).collect()
     }
 }
@@ -193,7 +198,7 @@ fn a_snapshot_keeps_its_bytes_whatever_happens_to_the_file() {
 #[test]
 fn a_file_takes_back_bytes_that_only_its_snapshot_keeps() {
     let (mut machine, file, contents) = with_snapshot();
-    let past = machine.access().stat(&by_name("r/.snapshots/s/d/a")).unwrap();
+    let past = crate::stat(&machine.access(), &by_name("r/.snapshots/s/d/a")).unwrap();
     let file = machine.send(write(&file, 10..20)).unwrap();
     machine.expire_all();
 
@@ -284,7 +289,7 @@ fn a_listing_of_a_snapshot_needs_no_scan_for_each_name() {
 
     machine.state.scans.set(0);
     let request = ListFiles { prefix: "r/.snapshots/many/many/".into(), after: None, limit: 1000 };
-    assert_eq!(machine.access().list(&request).unwrap().entries.len(), 200);
+    assert_eq!(crate::list(&machine.access(), &request).unwrap().entries.len(), 200);
     assert!(machine.state.scans.get() < 40, "{} scans", machine.state.scans.get());
 }
 
@@ -377,8 +382,11 @@ fn a_directory_is_not_restored_outside_of_its_root_and_a_root_can_move() {
     machine.expire_all();
     machine.grant("new", user("alice"), "all").unwrap();
     machine.user = "alice";
-    let file = machine.access().stat(&by_name("new/r/.snapshots/s/d/a")).unwrap();
-    assert_eq!(machine.access().stat(&FileTarget::Revision(file.revision())).unwrap(), file);
+    let file = crate::stat(&machine.access(), &by_name("new/r/.snapshots/s/d/a")).unwrap();
+    assert_eq!(
+        crate::stat(&machine.access(), &FileTarget::Revision(file.revision())).unwrap(),
+        file
+    );
 }
 
 /// A snapshot's blobs still need three replicas after the live file drops to one and is deleted.
@@ -414,7 +422,8 @@ fn a_snapshot_keeps_the_copies_of_a_file_and_has_them_repaired() {
     assert_eq!(needs(&machine), [(true, 3)].into());
     // The snapshot alone keeps the file's two blobs, of 30 and 10 bytes.
     assert_eq!(
-        machine.access().list_roots(&ListRoots { after: None }).unwrap().roots[0].kept_bytes,
+        crate::list_roots(&machine.access(), &ListRoots { after: None }).unwrap().roots[0]
+            .kept_bytes,
         40
     );
 }
@@ -444,7 +453,8 @@ fn only_an_administrator_lowers_the_copies_in_a_snapshot() {
 
     machine.user = ADMIN;
     machine.once(request).unwrap();
-    let replication = machine.access().stat(&FileTarget::Revision(past)).unwrap().replication;
+    let replication =
+        crate::stat(&machine.access(), &FileTarget::Revision(past)).unwrap().replication;
     assert_eq!((replication, copies(&machine)), (2, [2].into()));
 }
 
@@ -512,11 +522,11 @@ fn a_page_passes_over_a_bounded_number_of_later_names() {
     // The first page stops among the skipped names, and returns the last one as the cursor.
     let mut request =
         ListInSnapshot { directory: machine.past_id("r/.snapshots/s/d"), after: None, limit: 9 };
-    let page = machine.access().list_in_snapshot(&request).unwrap();
+    let page = crate::list_in_snapshot(&machine.access(), &request).unwrap();
     let Some(PassedName::Absent(last)) = page.passed else { panic!("{page:?}") };
 
     request.after = Some(last);
-    let page = machine.access().list_in_snapshot(&request).unwrap();
+    let page = crate::list_in_snapshot(&machine.access(), &request).unwrap();
     assert_eq!(
         (page.entries.len(), page.more, machine.contents("r/.snapshots/s/")),
         (1, false, contents)
@@ -526,7 +536,7 @@ fn a_page_passes_over_a_bounded_number_of_later_names() {
 #[test]
 fn a_file_is_copied_from_a_snapshot_and_cannot_be_changed_there() {
     let (mut machine, file, contents) = with_snapshot();
-    let past = machine.access().stat(&by_name("r/.snapshots/s/d/a")).unwrap();
+    let past = crate::stat(&machine.access(), &by_name("r/.snapshots/s/d/a")).unwrap();
     assert_eq!(machine.send(write(&past, 0..1)), Err(Refusal::NotFound));
     assert_eq!(machine.delete(7, "r/.snapshots/s/d/a"), Err(ReadOnly.into()));
     assert_eq!(machine.make_directory(8, "r/.snapshots").err(), Some(ReadOnly.into()));
@@ -553,7 +563,7 @@ fn present_grants_on_the_directories_of_that_time_decide() {
     let file = machine.send(new_file("home/bob/secret", Expect::Absent, 9)).unwrap();
     machine.send(new_file("home/alice/own", Expect::Absent, 9)).unwrap();
     machine.take_snapshot("home", "s").unwrap();
-    let secret = machine.access().stat(&by_name("home/.snapshots/s/bob/secret")).unwrap();
+    let secret = crate::stat(&machine.access(), &by_name("home/.snapshots/s/bob/secret")).unwrap();
     let [top, bob] =
         ["home/.snapshots/s", "home/.snapshots/s/bob"].map(|name| machine.past_id(name));
 
@@ -570,7 +580,7 @@ fn present_grants_on_the_directories_of_that_time_decide() {
     let list_directory = |machine: &Machine, prefix: &str| {
         let request =
             ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: None, limit: 9 };
-        query(machine.access().list_level(&request))
+        query(crate::list_level(&machine.access(), &request))
             .map(|page| Vec::from_iter(page.entries.iter().map(|entry| entry.text().to_string())))
     };
     assert_eq!(list_directory(&machine, "home/.snapshots/").unwrap(), ["home/.snapshots/s/"]);
@@ -583,9 +593,10 @@ fn present_grants_on_the_directories_of_that_time_decide() {
         Err(Refusal::AccessDenied { .. })
     ));
     for file_name in ["secret", "none"] {
-        let result = query(
-            machine.access().find_entry(&by_name(&format!("home/.snapshots/s/bob/{file_name}"))),
-        );
+        let result = query(crate::find_entry(
+            &machine.access(),
+            &by_name(&format!("home/.snapshots/s/bob/{file_name}")),
+        ));
         assert!(matches!(result, Err(Refusal::AccessDenied { .. })));
     }
 
@@ -609,13 +620,12 @@ fn present_grants_on_the_directories_of_that_time_decide() {
         first: GroupIndex(0),
         limit: 1,
     };
-    assert_eq!(query(machine.access().locate(&locate)), Err(Refusal::NotFound));
+    assert_eq!(query(crate::locate(&machine.access(), &locate)), Err(Refusal::NotFound));
     assert_eq!(
-        query(
-            machine
-                .access()
-                .list_extents(&ListExtents { revision: secret.revision(), span: (0..9).into() })
-        ),
+        query(crate::list_extents(
+            &machine.access(),
+            &ListExtents { revision: secret.revision(), span: (0..9).into() }
+        )),
         Err(Refusal::NotFound)
     );
     assert_eq!(
@@ -631,7 +641,7 @@ fn present_grants_on_the_directories_of_that_time_decide() {
         .once(ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL })
         .unwrap();
     machine.user = "alice";
-    assert!(machine.access().stat(&by_name("home/.snapshots/s/alice/own")).is_err());
+    assert!(crate::stat(&machine.access(), &by_name("home/.snapshots/s/alice/own")).is_err());
 }
 
 #[test]
@@ -724,9 +734,9 @@ fn a_hard_link_that_a_user_can_read_is_readable_in_a_snapshot_too() {
     machine.take_snapshot("r", "linked").unwrap();
 
     machine.user = "bob";
-    let past = machine.access().stat(&by_name("r/.snapshots/linked/lent/a")).unwrap();
+    let past = crate::stat(&machine.access(), &by_name("r/.snapshots/linked/lent/a")).unwrap();
     assert_eq!(
-        machine.access().stat(&FileTarget::Revision(past.revision())).unwrap().size,
+        crate::stat(&machine.access(), &FileTarget::Revision(past.revision())).unwrap().size,
         contents["d/a"].1.len() as u64
     );
 

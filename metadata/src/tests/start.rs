@@ -48,8 +48,10 @@ fn a_path_follows_its_directory_when_that_is_moved() {
             &[1, 2],
         )
         .unwrap();
-    let uploads =
-        machine.access().list_uploads(&ListUploads { prefix: "".into(), after: None, limit: 9 });
+    let uploads = crate::list_uploads(
+        &machine.access(),
+        &ListUploads { prefix: "".into(), after: None, limit: 9 },
+    );
     assert_eq!(uploads.unwrap().uploads[0].name, name("trash/b"));
 }
 

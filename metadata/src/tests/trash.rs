@@ -23,7 +23,7 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
     machine.now += 400;
 
     let request = ListDeleted { prefix: "a/b".into(), whole_name: true, after: None, limit: 9 };
-    let page = machine.access().list_deleted(timestamp(machine.now), &request).unwrap();
+    let page = crate::list_deleted(&machine.access(), timestamp(machine.now), &request).unwrap();
     let operation = OperationId(7);
     let reason = RemovalReason::Deleted;
     let left_ms = delete_grace_ms() - 400;

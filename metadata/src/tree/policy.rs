@@ -6,8 +6,7 @@
 
 use super::path;
 use crate::cluster::{origin, revocation};
-use crate::inode::level_4;
-use crate::inode::{description, grants, inodes, mark, past_file};
+use crate::inode::{description, grants, inodes, level_4, mark, past_file};
 use crate::record::{DetachedGrant, EntryTarget, PolicyRights};
 use crate::state::{BUCKET_SETTINGS, GRANTED_TO, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
@@ -95,7 +94,7 @@ fn detached_form(
         principal: principal.clone(),
         rights,
         author: current.author,
-        outlives_maker: origin::has_maker_ended(view, &maker)?,
+        outlives_maker: revocation::has_maker_ended(view, &maker)?,
         maker,
         made,
     }))
@@ -162,7 +161,7 @@ fn has_lapsed(view: &dyn StateReader, grant: &DetachedGrant) -> Result<bool, Sta
     {
         return Ok(true);
     }
-    Ok(!grant.outlives_maker && origin::has_maker_ended(view, &grant.maker)?)
+    Ok(!grant.outlives_maker && revocation::has_maker_ended(view, &grant.maker)?)
 }
 
 /// Adds a grant to a directory, on behalf of whoever set the policy.

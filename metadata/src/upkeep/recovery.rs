@@ -8,16 +8,16 @@
 //! ([`DiscardChunks`]).
 
 use crate::blob::freed;
-use crate::cluster::event::RecordEvents;
-use crate::cluster::{admission, event, host, lease_holder, query, returned_lists, unlisted};
-use crate::commit::upload;
-use crate::commit::upload::UploadRecords;
+use crate::cluster::event::{self, RecordEvents};
+use crate::cluster::{lease_holder, query, returned_lists, unlisted};
+use crate::commit::upload::{self, UploadRecords};
 use crate::delegation;
+use crate::identity::{access_key, admission, host};
 use crate::inode::{reclaimable, reservation, usage};
+use crate::mirror::role;
 use crate::record::{BlobRecord, BlobState, NodeRecord, SecretRecord, UploadRecord};
 use crate::replica::census;
 use crate::session::lifetime;
-use crate::snapshot::role;
 use crate::state::{
     ABANDONED, BLOBS, CLUSTER, FREED, NODES, SEALED_SECRET, SECRETS, Transaction, UPLOADS,
 };
@@ -181,7 +181,7 @@ pub fn loses_key_secret(
     new_secret: Option<KeySecret>,
 ) -> Result<bool, StateError> {
     let secret = new_secret.unwrap_or(SecretRecord::read(view)?.keys);
-    Ok(crate::cluster::access_key::made_with(secret, view)?.contains(&false))
+    Ok(access_key::made_with(secret, view)?.contains(&false))
 }
 
 /// Returns the changes that set the secret of the access keys. Call this after [`begin_history`].

@@ -5,7 +5,7 @@ use super::*;
 /// Lists one directory level as `user`.
 fn level(machine: &Machine, user: &str, prefix: &str) -> Result<Vec<ListEntry>, Refusal> {
     let request = ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: None, limit: 99 };
-    Ok(machine.query_as(user, |access| access.list_level(&request))?.entries)
+    Ok(machine.query_as(user, |access| crate::list_level(access, &request))?.entries)
 }
 
 /// A user sees the ancestors of a granted directory, but without their counts, times or other
@@ -36,7 +36,10 @@ fn the_way_to_a_grant_shows_as_bare_directories() {
 
     assert_eq!(level(&machine, "alice", ""), Ok(vec![bare.clone()]));
     assert_eq!(
-        machine.query_as("alice", |access| access.find_entry(&by_name("home"))).unwrap().entry,
+        machine
+            .query_as("alice", |access| crate::find_entry(access, &by_name("home")))
+            .unwrap()
+            .entry,
         Some(bare)
     );
     assert_eq!(
@@ -87,7 +90,7 @@ fn the_trash_and_the_uploads_of_several_grants_are_listed_page_by_page() {
         let mut request = ListUploads { prefix: "".into(), after: None, limit };
         let mut upload_names = Vec::new();
         loop {
-            let page = machine.access().list_uploads(&request).unwrap();
+            let page = crate::list_uploads(&machine.access(), &request).unwrap();
             request.after = page.uploads.last().map(|last| (last.name.clone(), last.blob));
             upload_names.extend(page.uploads.iter().map(|upload| upload.name.to_string()));
             if !page.more {

@@ -26,7 +26,7 @@ enum Tokens {
 impl Machine {
     fn tokens(&self, user: &str, inode: InodeId, blob: Option<BlobNumber>) -> Tokens {
         let request = LocateGroups { inode, blob: blob.unwrap(), first: GroupIndex(0), limit: 1 };
-        match self.query_as(user, |access| access.locate(&request)) {
+        match self.query_as(user, |access| crate::locate(access, &request)) {
             Ok(groups) if groups[0].is_concealed() => Tokens::ChecksOnly,
             Ok(_) => Tokens::WholeBlob,
             Err(_) => Tokens::Refused,
@@ -36,7 +36,8 @@ impl Machine {
     /// Returns the ranges of `blob` that mallory gets a permit for, by reading a whole revision.
     fn permitted(&self, revision: Revision, blob: Option<BlobNumber>) -> Option<Vec<Range<u32>>> {
         let request = PermitRead { revision, spans: vec![(0..1000).into()], needs_rebuild: false };
-        let permit = self.query_as("mallory", |access| access.permit_read(&request)).ok()?;
+        let permit =
+            self.query_as("mallory", |access| crate::permit_read(access, &request)).ok()?;
         let chunks =
             permit.chunks.into_iter().filter(|chunk| Some(chunk.group.blob.number) == blob);
         Some(chunks.flat_map(|chunk| chunk.ranges).collect())
@@ -44,7 +45,7 @@ impl Machine {
 
     fn can_list_extents(&self, user: &str, file: &FileInfo) -> bool {
         let request = ListExtents { revision: file.revision(), span: (0..30).into() };
-        self.query_as(user, |access| access.list_extents(&request)).is_ok()
+        self.query_as(user, |access| crate::list_extents(access, &request)).is_ok()
     }
 
     fn mallory_can_copy(&mut self, file: &FileInfo) -> bool {

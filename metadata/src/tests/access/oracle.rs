@@ -134,8 +134,9 @@ fn check_visibility(machine: &Machine, model: &Model, user: &str) -> Result<(), 
         let leads_to_grant = model.grants_of(user).any(|(prefix, _)| prefix.starts_with(&text));
         let is_visible = !rights.is_empty() || leads_to_grant;
 
-        let by_name = machine
-            .query_as(user, |access| access.find_entry(&by_name(text.trim_end_matches('/'))));
+        let by_name = machine.query_as(user, |access| {
+            crate::find_entry(access, &by_name(text.trim_end_matches('/')))
+        });
         prop_assert_eq!(
             by_name.ok().map(|lookup| lookup.rights),
             is_visible.then_some(rights),
@@ -144,8 +145,9 @@ fn check_visibility(machine: &Machine, model: &Model, user: &str) -> Result<(), 
         );
 
         // A lookup by id reveals the name only if the user has the list right.
-        let by_id =
-            machine.query_as(user, |access| access.find_entry(&FileTarget::Inode(id))).unwrap();
+        let by_id = machine
+            .query_as(user, |access| crate::find_entry(access, &FileTarget::Inode(id)))
+            .unwrap();
         let shows_name = by_id.entry.map(|entry| entry.text() == text.as_str());
         prop_assert_eq!(
             (shows_name, by_id.rights),
@@ -161,7 +163,7 @@ fn check_visibility(machine: &Machine, model: &Model, user: &str) -> Result<(), 
 
     let mut request = ListFiles { prefix: "".into(), after: None, limit: 2 };
     let mut listed_names = Vec::new();
-    while let Ok(page) = machine.query_as(user, |access| access.list(&request)) {
+    while let Ok(page) = machine.query_as(user, |access| crate::list(access, &request)) {
         listed_names.extend(page.entries.iter().map(ListEntry::text));
         request.after = listed_names.last().cloned();
         if !page.more {

@@ -3,8 +3,8 @@
 //! `docs/internals/identity.md` lists these attacks as sequences of requests, with the same
 //! numbers.
 
-use super::super::small_file::small;
 use super::*;
+use crate::tests::small_file::small;
 use dfs_core::limit::PURGE_PASSED_MAX;
 use dfs_core::model::IfNotEmpty;
 
@@ -110,7 +110,7 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
     let mut names = Vec::new();
     loop {
         let request = ListDeleted { prefix: "hr/".into(), whole_name: false, after, limit: 1 };
-        let page = machine.access().list_deleted(timestamp(0), &request).unwrap();
+        let page = crate::list_deleted(&machine.access(), timestamp(0), &request).unwrap();
         names.extend(page.files.iter().map(|file| file.entry.text()));
         after = page.next;
         let Some(position) = &after else { break };
@@ -121,8 +121,10 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
     }
     assert_eq!(names, ["hr/a", "hr/z"]);
 
-    let uploads =
-        machine.access().list_uploads(&ListUploads { prefix: "hr/".into(), after: None, limit: 9 });
+    let uploads = crate::list_uploads(
+        &machine.access(),
+        &ListUploads { prefix: "hr/".into(), after: None, limit: 9 },
+    );
     assert_eq!(uploads.unwrap().uploads, []);
     assert_eq!(machine.link(pay.inode, "hr/pay"), Err(Refusal::NotFound));
     assert_eq!(machine.once(copy_of(&pay, "hr/pay", Expect::Any)), Err(Refusal::NotFound));
@@ -137,7 +139,7 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
     machine.grant("old-hr", user("bob"), "read,write").unwrap();
     machine.revoke("old-hr", user("alice")).unwrap();
     assert_eq!(
-        machine.query_as("alice", |access| access.stat(&FileTarget::Inode(pay.inode))),
+        machine.query_as("alice", |access| crate::stat(access, &FileTarget::Inode(pay.inode))),
         Err(Refusal::NotFound)
     );
     machine.as_user("bob", |machine| machine.link(pay.inode, "hr/pay")).unwrap();

@@ -2,8 +2,8 @@
 //!
 //! These are locks, stored request results, and the paths that lead to granted directories.
 
-use super::super::quota::{assert_over_quota, bytes};
 use super::*;
+use crate::tests::quota::{assert_over_quota, bytes};
 use LockMode::{Exclusive, Shared};
 use dfs_core::limit::{
     CLAIMS_CHECKED_AT_ONCE, DEPTH_MAX, FILE_LOCKS_MAX, LARGE_RESULT_BYTES_ALLOWED, PURGE_DELAY_MS,
@@ -187,7 +187,8 @@ fn deep_grants_of_one_user_do_not_hide_those_of_others() {
     machine.grant("public", group("everyone"), "list").unwrap();
 
     let root = ListLevel { start: InodeId::ROOT, prefix: "".into(), after: None, limit: 10 };
-    let entries = machine.query_as("alice", |access| access.list_level(&root)).unwrap().entries;
+    let entries =
+        machine.query_as("alice", |access| crate::list_level(access, &root)).unwrap().entries;
     assert_eq!(
         Vec::from_iter(entries.iter().map(|entry| entry.text().to_string())),
         ["mallory/", "public/", "zoe/"]

@@ -1,7 +1,7 @@
 //! The visibility of usage and quotas to users.
 
-use super::super::quota::{assert_over_quota, bytes};
 use super::*;
+use crate::tests::quota::{assert_over_quota, bytes};
 use dfs_core::types::name::NameBytes;
 
 #[test]
@@ -12,14 +12,16 @@ fn usage_and_quotas_are_shown_only_to_those_who_may_list() {
 
     let show_usage = |user| {
         machine.query_as(user, |access| {
-            access.show_usage(&ShowUsage { target: by_name("home/alice") })
+            crate::show_usage(access, &ShowUsage { target: by_name("home/alice") })
         })
     };
     assert_eq!(show_usage("alice").unwrap().quotas[0].directory, NameBytes::from("home/alice"));
     assert_eq!(show_usage("mallory"), denied("mallory", Right::List, "home/alice"));
 
     let list_usage = |user, directory| {
-        machine.query_as(user, |access| access.list_usage(&ListUsage { directory, after: None }))
+        machine.query_as(user, |access| {
+            crate::list_usage(access, &ListUsage { directory, after: None })
+        })
     };
     assert_eq!(list_usage("mallory", directory), Err(Refusal::NotFound));
     assert!(matches!(
@@ -30,7 +32,10 @@ fn usage_and_quotas_are_shown_only_to_those_who_may_list() {
     // Returns how many quotas the user can list, and whether she sees the directory's write limits.
     let visible_quotas = |user| {
         let answers = machine.query_as(user, |access| {
-            Ok((access.list_quotas(&ListQuotas { after: None })?, access.write_limits(directory)?))
+            Ok((
+                crate::list_quotas(access, &ListQuotas { after: None })?,
+                crate::write_limits(access, directory)?,
+            ))
         });
         answers.map(|(page, limits)| (page.quotas.len(), limits.is_some()))
     };
@@ -39,7 +44,7 @@ fn usage_and_quotas_are_shown_only_to_those_who_may_list() {
         [Ok((1, true)), Ok((0, false))]
     );
     assert_eq!(
-        machine.query_as("alice", |access| access.check_usage(&CheckUsage { from: None })),
+        machine.query_as("alice", |access| crate::check_usage(access, &CheckUsage { from: None })),
         Err(Refusal::NotPermitted)
     );
 }
@@ -73,7 +78,7 @@ fn a_full_quota_does_not_name_a_directory_that_the_writer_may_not_list() {
             slow_primaries: Vec::new(),
         };
         let early_excess = assert_over_quota(
-            machine.query_as("mallory", |access| access.preparation_state(&small)),
+            machine.query_as("mallory", |access| crate::preparation_state(access, &small)),
         );
         assert_eq!(
             assert_over_quota(

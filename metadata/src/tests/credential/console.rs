@@ -1,7 +1,7 @@
 //! Tests passwords, and the sessions of the console.
 
-use super::super::recovery::recovered;
 use super::*;
+use crate::tests::recovery::recovered;
 
 fn hash(password: &str) -> Digest {
     Password(password.to_owned()).hash("alice")
@@ -104,7 +104,7 @@ fn what_a_session_makes_survives_a_new_password_and_is_found_by_its_time() {
         imported: None,
         limits: KeyLimits::default(),
     };
-    let command = query(machine.access().seal_access_key(request, 1, START)).unwrap();
+    let command = query(crate::seal_access_key(&machine.access(), request, 1, START)).unwrap();
     machine.execute(Entry { caller, ..machine.entry(machine.key(77).of(command)) }).unwrap();
 
     machine.once_with_key(ROOT, set_password("second")).unwrap();

@@ -41,7 +41,7 @@ fn the_list_estimates_an_expiry_until_it_is_recorded() {
     let mut machine = founded();
     let listed_expiry = |machine: &Machine| {
         let request = ListCredentials { after: None };
-        let page = machine.access().list_credentials(&request, day(370));
+        let page = crate::list_credentials(&machine.access(), &request, day(370));
         query(page).unwrap()[0].expiry.unwrap()
     };
     assert!(listed_expiry(&machine).is_estimate);

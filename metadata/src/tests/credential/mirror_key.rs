@@ -35,7 +35,7 @@ fn the_key_of_a_mirror_creates_no_access_keys_buckets_or_leases() {
             imported: None,
             limits: KeyLimits::default(),
         };
-        let outcome = query(machine.access().seal_access_key(request, 1, START));
+        let outcome = query(crate::seal_access_key(&machine.access(), request, 1, START));
         assert_eq!(outcome, Err(Refusal::NotPermitted));
     }
 }
@@ -54,7 +54,7 @@ fn an_access_key_of_a_mirror_is_refused() {
         imported: None,
         limits: KeyLimits::default(),
     };
-    let mut command = query(machine.access().seal_access_key(request, 1, START)).unwrap();
+    let mut command = query(crate::seal_access_key(&machine.access(), request, 1, START)).unwrap();
     command.record.info.user = "site-b".into();
     machine.once_with_key(ROOT, command).unwrap();
     machine.access_key_with(ROOT, "ALICEKEY000000000000");

@@ -36,7 +36,8 @@ fn a_lookup_recalls_a_delegation_if_deferred_changes_could_alter_it() {
         ];
 
         for (target, must_recall) in cases {
-            let recalls = |mount| machine.read_recalls(mount, |access| access.open_entry(&target));
+            let recalls =
+                |mount| machine.read_recalls(mount, |access| crate::open_entry(access, &target));
             assert_eq!([BOB, ALICE, MALLORY].map(recalls), [must_recall, false, false], "{target}");
         }
     }
@@ -55,16 +56,18 @@ fn listings_usage_and_the_trash_recall_the_delegations_in_their_tree() {
         let usage = ShowUsage { target: by_name(text) };
 
         let recalls = [
-            machine.read_recalls(BOB, |access| access.list(&files).unwrap()),
-            machine.read_recalls(BOB, |access| access.list_deleted(timestamp(0), &trash).unwrap()),
-            machine.read_recalls(BOB, |access| access.show_usage(&usage).unwrap()),
+            machine.read_recalls(BOB, |access| crate::list(access, &files).unwrap()),
+            machine.read_recalls(BOB, |access| {
+                crate::list_deleted(access, timestamp(0), &trash).unwrap()
+            }),
+            machine.read_recalls(BOB, |access| crate::show_usage(access, &usage).unwrap()),
         ];
         assert_eq!(recalls, [must_recall; 3], "{text}");
     }
 
     let start = machine.inode("top/d");
     let level = ListLevel { start, prefix: "z\0z".into(), after: None, limit: 100 };
-    assert!(machine.read_recalls(BOB, |access| access.list_level(&level).unwrap()));
+    assert!(machine.read_recalls(BOB, |access| crate::list_level(access, &level).unwrap()));
 }
 
 #[test]
@@ -76,15 +79,15 @@ fn snapshots_and_locations_recall_no_delegation() {
     let FileInfo { inode, blob, .. } = machine.stat("top/d/f").unwrap();
     let groups = LocateGroups { inode, blob: blob.unwrap(), first: GroupIndex(0), limit: 1 };
     let old_file = by_name("top/.snapshots/s/d/f");
-    assert!(!machine.read_recalls(BOB, |access| access.locate(&groups).unwrap()));
-    assert!(!machine.read_recalls(BOB, |access| access.stat(&old_file).unwrap()));
+    assert!(!machine.read_recalls(BOB, |access| crate::locate(access, &groups).unwrap()));
+    assert!(!machine.read_recalls(BOB, |access| crate::stat(access, &old_file).unwrap()));
 
     // A comparison with the live tree does, until the delegation is revoked.
     let diff =
         DiffSnapshots { directory: by_name("top"), from: "s".to_owned(), to: None, after: None };
-    assert!(machine.read_recalls(BOB, |access| access.diff_snapshots(&diff).unwrap()));
+    assert!(machine.read_recalls(BOB, |access| crate::diff_snapshots(access, &diff).unwrap()));
     machine.apply(RevokeDelegation { id }).unwrap();
-    assert!(!machine.read_recalls(BOB, |access| access.diff_snapshots(&diff).unwrap()));
+    assert!(!machine.read_recalls(BOB, |access| crate::diff_snapshots(access, &diff).unwrap()));
 }
 
 #[test]
@@ -137,8 +140,8 @@ fn candidates_skip_the_directories_of_other_mounts() {
 
     for (mount, is_candidate) in [(ALICE, true), (BOB, false)] {
         let recalls = machine.read_recalls(mount, |access| {
-            let read = access.read_leased(&lookup, CandidateMode::Collect).unwrap();
-            for candidates in [read.candidates, access.describe_items(&items).unwrap()] {
+            let read = crate::read_leased(access, &lookup, CandidateMode::Collect).unwrap();
+            for candidates in [read.candidates, crate::describe_items(access, &items).unwrap()] {
                 assert_eq!(
                     candidates.iter().any(|candidate| candidate.path.inode == directory),
                     is_candidate
@@ -171,7 +174,8 @@ fn the_author_of_a_batch_gets_complete_listings_of_its_new_directories() {
 
     machine.user = "alice";
     let access = machine.access().through_mount(Some(MountId(ALICE.number)));
-    let candidates = access.describe_items(&[CachedItem::Lease(machine.inode("top/d/a"))]).unwrap();
+    let candidates =
+        crate::describe_items(&access, &[CachedItem::Lease(machine.inode("top/d/a"))]).unwrap();
     assert_eq!(candidates[0].facts.names.len(), 1);
     assert_eq!(candidates[0].facts.listed, Some(ListedRange { after: "".into(), through: None }));
 }

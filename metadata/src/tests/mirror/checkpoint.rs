@@ -56,7 +56,7 @@ fn only_an_empty_round_keeps_the_checkpoint() {
     machine.run_round(goal(2), |_| ()).unwrap();
 
     let request = ListSnapshots { directory: by_name("r"), after: None };
-    let info = machine.access().list_snapshots(&request).unwrap().remove(0);
+    let info = crate::list_snapshots(&machine.access(), &request).unwrap().remove(0);
     assert_eq!((info.number, info.id), (number, goal(2).id));
     assert_eq!(info.time, machine.target().checkpoint.unwrap().goal.time);
 
@@ -66,7 +66,7 @@ fn only_an_empty_round_keeps_the_checkpoint() {
         to: Some(LATEST_SNAPSHOT.to_owned()),
         after: None,
     };
-    assert_eq!(machine.access().diff_snapshots(&request).unwrap(), DiffPage::default());
+    assert_eq!(crate::diff_snapshots(&machine.access(), &request).unwrap(), DiffPage::default());
 
     // A grant applies only in the snapshots that were taken after its directory was marked.
     machine.grant("r/d", user(SITE), "list,read").unwrap();

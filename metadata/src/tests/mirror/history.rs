@@ -69,12 +69,12 @@ fn s3_shows_the_checkpoint_until_the_round_is_complete() {
     let list = ListObjects { keys };
 
     machine.in_session(session, |machine| machine.rename(21, "pics/d", "pics/e")).unwrap();
-    assert_eq!(machine.access().open_object(&open).unwrap().0.summary.size, 30);
-    assert_eq!(files_of(machine.access().list_objects(&list).unwrap()), ["d/a 30"]);
+    assert_eq!(crate::open_object(&machine.access(), &open).unwrap().0.summary.size, 30);
+    assert_eq!(files_of(crate::list_objects(&machine.access(), &list).unwrap()), ["d/a 30"]);
 
     let complete = AdvanceMirror { directory: by_name("pics"), step: RoundStep::Complete };
     machine.in_session(session, |machine| machine.once(complete)).unwrap();
-    assert_eq!(files_of(machine.access().list_objects(&list).unwrap()), ["e/a 30"]);
+    assert_eq!(files_of(crate::list_objects(&machine.access(), &list).unwrap()), ["e/a 30"]);
 }
 
 #[test]
@@ -98,9 +98,9 @@ fn no_listing_of_a_bucket_without_versioning_shows_an_open_round() {
         }
         let keys = machine.serve_target();
 
-        let objects = machine.access().list_objects(&ListObjects { keys: keys.clone() });
+        let objects = crate::list_objects(&machine.access(), &ListObjects { keys: keys.clone() });
         assert_eq!(files_of(objects.unwrap()), expected);
-        let versions = machine.access().list_versions(&ListVersions { keys, after: None });
+        let versions = crate::list_versions(&machine.access(), &ListVersions { keys, after: None });
         assert_eq!(files_of(versions.unwrap()), expected);
     }
 }
@@ -118,14 +118,17 @@ fn a_round_adds_versions_but_none_for_its_work_files() {
         let version = machine.send(new_file("pics/d/a", Expect::Any, 5)).unwrap();
         assert_eq!(machine.send(write(&version, 0..1)), Err(BucketRefusal::Sealed.into()));
     });
-    assert_eq!(files_of(machine.access().list_versions(&list).unwrap()), ["d/a 5", "d/a 30"]);
+    assert_eq!(
+        files_of(crate::list_versions(&machine.access(), &list).unwrap()),
+        ["d/a 5", "d/a 30"]
+    );
 
     machine.in_session(session, |machine| {
         machine.remove(&work_path);
         machine.remove("pics/d/a");
     });
     assert_eq!(
-        files_of(machine.access().list_versions(&list).unwrap()),
+        files_of(crate::list_versions(&machine.access(), &list).unwrap()),
         ["d/a 0", "d/a 5", "d/a 30"]
     );
 }
@@ -159,7 +162,8 @@ fn a_round_keeps_the_null_version_while_versioning_is_suspended() {
         machine.remove("pics/d/a");
     });
 
-    let versions = machine.access().list_versions(&ListVersions { keys, after: None }).unwrap();
+    let versions =
+        crate::list_versions(&machine.access(), &ListVersions { keys, after: None }).unwrap();
     assert_eq!(files_of(versions), ["d/a 0", "d/a 5", "d/a 30"]);
 }
 
@@ -168,7 +172,7 @@ fn a_round_sets_headers_and_digests_only_on_its_own_versions() {
     let (mut machine, session, _) = with_versioning(Versioning::Enabled);
     let set_facts = |machine: &mut Machine, attribute: &str, digests: Option<Digests>| {
         let FileInfo { inode, attributes, mut extended, .. } =
-            machine.access().stat(&by_name("pics/d/a")).unwrap();
+            crate::stat(&machine.access(), &by_name("pics/d/a")).unwrap();
         extended.0.insert(attribute.to_owned(), vec![1]);
         machine.once(SetMirroredFacts { inode, attributes, extended, digests, is_kept: true })
     };
@@ -242,7 +246,7 @@ fn a_setting_that_is_withdrawn_from_a_kept_directory_is_not_offered_to_its_succe
     machine.set_quota(&kept_path, Quota::default());
 
     let request = ListDeletedSettings { root: machine.inode("r"), after: None };
-    let offer = machine.access().list_deleted_settings(&request).unwrap().remove(0);
+    let offer = crate::list_deleted_settings(&machine.access(), &request).unwrap().remove(0);
     assert_eq!(Vec::from_iter(offer.grants.into_keys()), [user("bob")]);
     assert_eq!(offer.quota, Quota::default());
 }
@@ -270,9 +274,9 @@ fn a_bucket_loses_its_grants_when_a_round_reuses_it() {
         }
     });
 
-    assert!(machine.access().show_bucket(&ShowBucket { bucket }).unwrap().acl.is_empty());
+    assert!(crate::show_bucket(&machine.access(), &ShowBucket { bucket }).unwrap().acl.is_empty());
     let request = ListDeletedSettings { root, after: None };
-    let offers = machine.access().list_deleted_settings(&request).unwrap();
+    let offers = crate::list_deleted_settings(&machine.access(), &request).unwrap();
     assert!(offers[0].grants.contains_key(&user("bob")));
 }
 
@@ -295,13 +299,13 @@ fn a_directory_that_a_round_reuses_keeps_only_the_grants_of_a_policy() {
     let everyone = Principal::Group(dfs_core::model::EVERYONE.to_owned());
     assert_eq!(Vec::from_iter(grants.0.into_keys()), [everyone]);
     let request = ListDeletedSettings { root, after: None };
-    let offer = machine.access().list_deleted_settings(&request).unwrap().remove(0);
+    let offer = crate::list_deleted_settings(&machine.access(), &request).unwrap().remove(0);
     assert_eq!(Vec::from_iter(offer.grants.into_keys()), [user("bob")]);
 }
 
 /// Returns true if `reader` has any access to the file at `path`.
 fn can_see(machine: &mut Machine, reader: &'static str, path: &str) -> bool {
-    machine.as_user(reader, |machine| machine.access().stat(&by_name(path)).is_ok())
+    machine.as_user(reader, |machine| crate::stat(&machine.access(), &by_name(path)).is_ok())
 }
 
 #[test]
@@ -385,8 +389,8 @@ fn a_policy_below_a_moved_directory_exposes_no_older_history() {
         for (reader, has_access) in [("bob", true), ("eve", false)] {
             let in_snapshot =
                 can_see(&mut machine, reader, "pics/.snapshots/monday/d/inner/secret");
-            let in_trash =
-                machine.as_user(reader, |machine| machine.access().stat(&deleted_file).is_ok());
+            let in_trash = machine
+                .as_user(reader, |machine| crate::stat(&machine.access(), &deleted_file).is_ok());
             assert_eq!([in_snapshot, in_trash], [has_access; 2], "{reader}");
         }
     }
@@ -409,7 +413,8 @@ fn a_directory_moved_to_a_policy_prefix_exposes_only_its_later_trash() {
     });
     let visible_to = |machine: &mut Machine, reader: &'static str| {
         machine.as_user(reader, |machine| {
-            deleted_files.map(|inode| machine.access().stat(&FileTarget::Inode(inode)).is_ok())
+            deleted_files
+                .map(|inode| crate::stat(&machine.access(), &FileTarget::Inode(inode)).is_ok())
         })
     };
     assert_eq!(visible_to(&mut machine, "bob"), [true, true]);
@@ -453,11 +458,14 @@ fn a_grant_moved_to_a_prefix_covers_none_of_its_older_versions() {
     let version = Some(ObjectVersion::Null);
     let open = OpenObject { key, version, parts: PartRange::default(), locates: false };
     let list = ListVersions { keys: KeySelection { prefix: "d/".to_owned(), ..keys }, after: None };
-    assert!(machine.access().open_object(&open).is_ok());
+    assert!(crate::open_object(&machine.access(), &open).is_ok());
 
     machine.as_user("eve", |machine| {
-        assert!(machine.access().open_object(&open).is_err());
-        assert_eq!(files_of(machine.access().list_versions(&list).unwrap()), ["d/a 6", "d/a 5"]);
+        assert!(crate::open_object(&machine.access(), &open).is_err());
+        assert_eq!(
+            files_of(crate::list_versions(&machine.access(), &list).unwrap()),
+            ["d/a 6", "d/a 5"]
+        );
     });
 }
 
@@ -477,7 +485,7 @@ fn a_long_listing_names_no_hidden_version_in_its_cursor() {
     }
 
     let list = ListVersions { keys: KeySelection { prefix: "d/".to_owned(), ..keys }, after: None };
-    let page = machine.as_user("eve", |machine| machine.access().list_versions(&list));
+    let page = machine.as_user("eve", |machine| crate::list_versions(&machine.access(), &list));
     assert!(matches!(page, Err(crate::table::MetadataError::Refused(_))), "{page:?}");
 }
 
@@ -489,7 +497,7 @@ fn a_grant_moved_to_a_prefix_allows_deleting_only_later_versions() {
     let list = ListVersions { keys, after: None };
 
     let mut objects = Vec::new();
-    for item in machine.access().list_versions(&list).unwrap().items {
+    for item in crate::list_versions(&machine.access(), &list).unwrap().items {
         if let KeyItem::One(object) = item {
             let version = Some(object.version);
             let condition = ObjectCondition::default();
@@ -505,7 +513,10 @@ fn a_grant_moved_to_a_prefix_allows_deleting_only_later_versions() {
         results,
         [Err(BucketRefusal::Denied), Err(BucketRefusal::Denied), Ok(None), Ok(None)]
     );
-    assert_eq!(files_of(machine.access().list_versions(&list).unwrap()), ["d/a 0", "d/a 30"]);
+    assert_eq!(
+        files_of(crate::list_versions(&machine.access(), &list).unwrap()),
+        ["d/a 0", "d/a 30"]
+    );
 }
 
 #[test]
@@ -522,7 +533,8 @@ fn a_directory_moved_under_a_grant_exposes_no_diff_of_an_older_snapshot() {
     let mut can_diff = |reader: &'static str, from: &str| {
         let directory = by_name("r/empty/d");
         let request = DiffSnapshots { directory, from: from.to_owned(), to: None, after: None };
-        machine.as_user(reader, |machine| machine.access().diff_snapshots(&request).is_ok())
+        machine
+            .as_user(reader, |machine| crate::diff_snapshots(&machine.access(), &request).is_ok())
     };
     assert!(can_diff("bob", "monday"));
     assert!(can_diff("eve", "tuesday"));
@@ -573,6 +585,7 @@ fn a_grant_that_returns_to_its_prefix_covers_its_own_versions_and_markers() {
     });
 
     let list = ListVersions { keys: KeySelection { prefix: "d/".to_owned(), ..keys }, after: None };
-    let page = machine.as_user("bob", |machine| machine.access().list_versions(&list)).unwrap();
+    let page =
+        machine.as_user("bob", |machine| crate::list_versions(&machine.access(), &list)).unwrap();
     assert_eq!(files_of(page), ["d/a 0", "d/a 30"]);
 }

@@ -15,7 +15,7 @@ fn with_marks() -> Machine {
 /// Returns the settings that `mirror prepare` would offer again.
 fn offers(machine: &Machine) -> Vec<DeletedSettings> {
     let request = ListDeletedSettings { root: machine.inode("r"), after: None };
-    machine.access().list_deleted_settings(&request).unwrap()
+    crate::list_deleted_settings(&machine.access(), &request).unwrap()
 }
 
 #[test]

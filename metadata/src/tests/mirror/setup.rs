@@ -3,7 +3,10 @@
 use super::*;
 
 fn root(machine: &Machine) -> InodeId {
-    machine.access().show_mirror(&ShowMirror { directory: by_name("r") }).unwrap().place.root
+    crate::show_mirror(&machine.access(), &ShowMirror { directory: by_name("r") })
+        .unwrap()
+        .place
+        .root
 }
 
 #[test]
@@ -18,7 +21,7 @@ fn a_source_describes_only_its_tree_and_only_after_a_change() {
     let snapshot = Some(machine.take_for_mirror().unwrap().id);
     let describe = |machine: &mut Machine, name: &'static str, known_stamp| {
         let request = DescribeSetup { root, snapshot, known_stamp, cursor: SetupCursor::Start };
-        machine.as_user(name, |machine| machine.access().describe_setup(&request).ok())
+        machine.as_user(name, |machine| crate::describe_setup(&machine.access(), &request).ok())
     };
 
     let page = describe(&mut machine, SITE, None).unwrap();
@@ -54,14 +57,14 @@ fn a_record_names_only_directories_of_the_tree_and_outlasts_a_promotion() {
     assert_eq!(machine.once(request), refused(NotTarget));
 
     let request = ShowRecordedSetup { root, part: RecordedPart::Resolved, after: None };
-    let entries = machine.access().show_recorded_setup(request).unwrap().entries;
+    let entries = crate::show_recorded_setup(&machine.access(), request).unwrap().entries;
     assert_eq!(entries.len(), 1);
     assert_ne!(entries[0].item.directory(), Some(InodeId::ROOT));
 
     // A later mirror of the same source must not take this record for a current one.
     machine.change_role(add(Some(goal(1).id), None)).unwrap();
     let request = ShowRecordedSetup { root, part: RecordedPart::Version, after: None };
-    let version = machine.access().show_recorded_setup(request).unwrap().version;
+    let version = crate::show_recorded_setup(&machine.access(), request).unwrap().version;
     assert!(!version.unwrap().is_complete);
 }
 
@@ -82,7 +85,7 @@ fn a_resync_makes_the_record_outdated() {
     machine.change_role(MirrorChange::Resync(source)).unwrap();
 
     let request = ShowRecordedSetup { root, part: RecordedPart::Version, after: None };
-    let version = machine.access().show_recorded_setup(request).unwrap().version;
+    let version = crate::show_recorded_setup(&machine.access(), request).unwrap().version;
     assert_eq!(version, Some(SetupVersion { source, stamp: None, is_complete: false }));
 }
 
@@ -98,7 +101,9 @@ fn no_cursor_reveals_a_user_without_rights_in_the_tree() {
 
     let request =
         DescribeSetup { root, snapshot: None, known_stamp: None, cursor: SetupCursor::Start };
-    let page = machine.as_user(SITE, |machine| machine.access().describe_setup(&request)).unwrap();
+    let page = machine
+        .as_user(SITE, |machine| crate::describe_setup(&machine.access(), &request))
+        .unwrap();
     assert_eq!(page.next, None);
 }
 
@@ -112,7 +117,7 @@ fn a_home_outside_the_tree_counts_as_a_right_even_without_a_grant() {
 
     let request =
         DescribeSetup { root, snapshot: None, known_stamp: None, cursor: SetupCursor::Start };
-    let page = machine.access().describe_setup(&request).unwrap();
+    let page = crate::describe_setup(&machine.access(), &request).unwrap();
     assert!(page.outside.contains(&OutsideRight { principal: user("bob"), target: None }));
 }
 
@@ -157,7 +162,7 @@ fn a_target_remembers_a_prepared_item_until_it_is_withdrawn() {
         machine.once(prepared(is_prepared)).unwrap();
 
         let request = ShowRecordedSetup { root, part: RecordedPart::Prepared, after: None };
-        let entries = machine.access().show_recorded_setup(request).unwrap().entries;
+        let entries = crate::show_recorded_setup(&machine.access(), request).unwrap().entries;
         assert_eq!(entries.first().map(|entry| &entry.item), is_prepared.then_some(&item));
     }
 }

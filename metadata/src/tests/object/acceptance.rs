@@ -120,7 +120,9 @@ fn an_acceptance_counts_for_one_user_and_a_confirmation_for_all() {
 fn s3_requests_reads_and_deletions_need_no_acceptance() {
     let mut machine = with_lure();
     put_as(&mut machine, "eve", "lure/a").unwrap();
-    machine.as_user("bob", |machine| machine.access().open_entry(&by_name("lure/a"))).unwrap();
+    machine
+        .as_user("bob", |machine| crate::open_entry(&machine.access(), &by_name("lure/a")))
+        .unwrap();
     machine.remove("lure/a");
 
     machine.signer = machine.add_signer("carol");
@@ -231,7 +233,7 @@ fn a_mount_gets_neither_the_right_to_write_nor_a_delegation() {
         let batch =
             CheckedBatch { changes: Vec::new(), delegation: DelegationStep::Extend(request) };
         machine.as_user("bob", |machine| {
-            let rights = machine.access().find_entry(&by_name("lure/new")).unwrap().rights;
+            let rights = crate::find_entry(&machine.access(), &by_name("lure/new")).unwrap().rights;
             let entry = Entry { mount: Some(MountId(1)), ..machine.entry(batch) };
             let result = CheckedBatch::outcome(machine.execute(entry).unwrap()).unwrap();
             [rights.has(Right::Add), result.grant.is_some()]

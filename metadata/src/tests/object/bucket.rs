@@ -97,8 +97,9 @@ fn a_policy_and_an_acl_do_not_withdraw_each_other() {
     let rights = |bucket: &mut Bucket, change| {
         bucket.change(change).unwrap();
         let caller = Caller::Signed { gateway: String::new(), signer: Signer::Anonymous };
-        let look_up =
-            |text| Access::of(&bucket.machine.state, &caller).unwrap().find_entry(&by_name(text));
+        let look_up = |text| {
+            crate::find_entry(&Access::of(&bucket.machine.state, &caller).unwrap(), &by_name(text))
+        };
         ["pics/a", "pics/public/a"]
             .map(|text| look_up(text).map_or(Rights::NONE, |lookup| lookup.rights).to_string())
     };
@@ -165,7 +166,7 @@ fn a_backup_shows_no_secret_and_keys_work_again_with_the_exported_one() {
             .map(|id| query(access_key(&machine.state, &id.parse().unwrap())).map(|key| key.secret))
     };
     let secrets_before = secrets(&machine);
-    let exported_secret = machine.access().export_key_secret().unwrap();
+    let exported_secret = crate::export_key_secret(&machine.access()).unwrap();
     assert_eq!(secrets_before[1].as_ref().map(AccessSecret::reveal), Ok(imported_secret));
     // Import the master secret, so that the log has an entry that contains it.
     machine.once(ImportKeySecret { secret: exported_secret }).unwrap();

@@ -13,7 +13,7 @@ fn ask(machine: &Machine, user: &str, path: &str) -> AccessPage {
     let mut all = AccessPage { next: Some(AccessCursor::START), ..AccessPage::default() };
     while let Some(from) = all.next {
         let request = ShowAccess { target: by_name(path), from };
-        let page = machine.query_as(user, |access| access.show_access(&request)).unwrap();
+        let page = machine.query_as(user, |access| crate::show_access(access, &request)).unwrap();
         all.applying.extend(page.applying);
         all.below.extend(page.below);
         all.exposure = all.exposure | page.exposure;

@@ -35,7 +35,7 @@ impl Bucket {
 
     fn rights_of_bob(&self) -> String {
         let machine = Machine { signer: None, user: "bob", ..self.machine.clone() };
-        let found = machine.access().find_entry(&by_name("pics"));
+        let found = crate::find_entry(&machine.access(), &by_name("pics"));
         found.map_or_default(|found| found.rights).to_string()
     }
 
@@ -54,14 +54,14 @@ fn new_file(name: &str, attributes: FileAttributes, base: Option<Revision>) -> C
 /// Returns what a user can do with a file that has left `pics/a`.
 fn uses_of_history(machine: &Machine, revision: Revision) -> Vec<&'static str> {
     let listing = ListDeleted { prefix: "pics/".into(), whole_name: false, after: None, limit: 9 };
-    let listing = machine.access().list_deleted(timestamp(machine.now), &listing);
+    let listing = crate::list_deleted(&machine.access(), timestamp(machine.now), &listing);
     let extents = ListExtents { revision, span: (0..1).into() };
     let copy = new_file("pics/copy", file_time(1).into(), Some(revision));
     let link = MakeLink { inode: revision.inode, path: path("pics/back"), replaces: false };
 
     let uses = [
         ("list", listing.is_ok_and(|page| !page.files.is_empty())),
-        ("go on", machine.access().list_extents(&extents).is_ok()),
+        ("go on", crate::list_extents(&machine.access(), &extents).is_ok()),
         ("copy", machine.clone().once(copy).is_ok()),
         ("restore", machine.clone().once(link).is_ok()),
     ];
@@ -176,7 +176,7 @@ fn level_4_issues_no_key_that_could_not_write_what_it_names() {
         let limits = KeyLimits { lifetime: None, scope: Some(KeyScope(vec![entry])) };
         let id = AccessKeyId::from_random(1);
         let request = CreateAccessKey { id, user: None, imported: None, limits };
-        machine.access().seal_access_key(request, 1, START).is_ok()
+        crate::seal_access_key(&machine.access(), request, 1, START).is_ok()
     };
 
     assert!(is_issued("pics/", "write-current") && is_issued("pics/a", "read-current"));

@@ -1,7 +1,7 @@
 //! Keys with a scope or an expiry, and the temporary keys that are derived from them.
 
-use super::super::recovery::recovered;
 use super::*;
+use crate::tests::recovery::recovered;
 use dfs_core::limit::LINKS_PER_USER_MAX;
 use std::time::Duration;
 
@@ -33,7 +33,8 @@ impl Bucket {
                 imported: None,
                 limits: KeyLimits { lifetime, scope },
             };
-            let command = query(machine.access().seal_access_key(request, 1, START)).unwrap();
+            let command =
+                query(crate::seal_access_key(&machine.access(), request, 1, START)).unwrap();
             machine.once(command).unwrap().signer()
         })
     }
@@ -51,7 +52,7 @@ impl Bucket {
                 },
             };
             let now = timestamp(machine.now).wall;
-            let command = query(machine.access().seal_access_key(request, 1, now))?;
+            let command = query(crate::seal_access_key(&machine.access(), request, 1, now))?;
             machine.once(command).map(drop)
         })
     }
@@ -88,7 +89,10 @@ impl Bucket {
         }
         for prefix in ["", "d", "d/"] {
             let request = ListObjects { keys: self.keys(prefix, "", 9) };
-            note(format!("list {prefix}"), fork().machine.access().list_objects(&request).is_ok());
+            note(
+                format!("list {prefix}"),
+                crate::list_objects(&fork().machine.access(), &request).is_ok(),
+            );
         }
         note("manage".to_owned(), fork().change(BucketChange::Policy(None)).is_ok());
         abilities

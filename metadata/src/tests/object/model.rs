@@ -60,11 +60,13 @@ fn list_items(bucket: &Bucket, mut keys: KeySelection, has_versions: bool) -> Ve
 
     loop {
         let page = if has_versions {
-            access
-                .list_versions(&ListVersions { keys: keys.clone(), after: after_version })
-                .unwrap()
+            crate::list_versions(
+                &access,
+                &ListVersions { keys: keys.clone(), after: after_version },
+            )
+            .unwrap()
         } else {
-            access.list_objects(&ListObjects { keys: keys.clone() }).unwrap()
+            crate::list_objects(&access, &ListObjects { keys: keys.clone() }).unwrap()
         };
         items.extend(page.items.into_iter().map(|item| match item {
             KeyItem::One(object) => Item::Version {

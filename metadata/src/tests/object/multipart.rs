@@ -156,12 +156,12 @@ fn uploads_are_listed_by_key_and_age() {
     // Lists the ids of the uploads after a cursor, which is a key and optionally an upload id.
     let list = |after: &str, upload| {
         let keys = KeySelection { after: after.to_owned(), ..bucket.keys("", "/", 9) };
-        let items = bucket
-            .machine
-            .access()
-            .list_multiparts(&ListMultiparts { keys, after: upload })
-            .unwrap()
-            .items;
+        let items = crate::list_multiparts(
+            &bucket.machine.access(),
+            &ListMultiparts { keys, after: upload },
+        )
+        .unwrap()
+        .items;
         Vec::from_iter(
             items
                 .into_iter()

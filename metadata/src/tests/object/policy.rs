@@ -1,7 +1,7 @@
 //! The grants of a policy stay at the paths that it names.
 
-use super::super::recovery::recovered;
 use super::*;
+use crate::tests::recovery::recovered;
 use dfs_core::model::IfNotEmpty;
 
 pub(super) fn anonymous() -> Principal {
@@ -25,7 +25,7 @@ pub(super) fn published() -> Bucket {
 pub(super) fn is_public(machine: &Machine, directory: &str) -> bool {
     let caller = Caller::Signed { gateway: String::new(), signer: Signer::Anonymous };
     let access = Access::of(&machine.state, &caller).unwrap();
-    let lookup = access.find_entry(&by_name(&format!("{directory}/page")));
+    let lookup = crate::find_entry(&access, &by_name(&format!("{directory}/page")));
     lookup.is_ok_and(|lookup| lookup.rights.has(Right::Read))
 }
 

@@ -1,11 +1,11 @@
 //! Checks that every kind of blob reference is named, listed, counted, changed, abandoned and
 //! recovered.
 
-use super::super::recovery::recover;
 use super::*;
 use crate::record::{InodePlace, InodeRecord, Retention};
 use crate::repair::FileStatus;
 use crate::state::INODES;
+use crate::tests::recovery::recover;
 use dfs_core::limit::{LIST_PAGE_MAX, PURGE_DELAY_MS};
 
 /// The size of the referenced blob.
@@ -127,7 +127,8 @@ impl Fixture {
     }
 
     fn references(&self) -> Vec<BlobReference> {
-        self.bucket.machine.access().find_references(&FindReferences { blob: self.blob }).unwrap()
+        crate::find_references(&self.bucket.machine.access(), &FindReferences { blob: self.blob })
+            .unwrap()
     }
 
     /// Returns the blob's status and replication factor, as repair sees them.
@@ -139,11 +140,12 @@ impl Fixture {
     /// Counts the replicas as if all storage nodes were dead. With `without`, counts for a drain of
     /// that node.
     fn count(&self, without: Option<NodeId>) -> CountedCopies {
-        self.bucket
-            .machine
-            .access()
-            .count_copies(CountCopies { without, after: None }, &BTreeMap::new())
-            .unwrap()
+        crate::count_copies(
+            &self.bucket.machine.access(),
+            CountCopies { without, after: None },
+            &BTreeMap::new(),
+        )
+        .unwrap()
     }
 
     /// Sets the reference's replication factor. `None` restores its directory's factor.
@@ -190,7 +192,7 @@ fn all_references(
     let mut references = Vec::new();
 
     loop {
-        let page = query(machine.access().list_references(&request))?;
+        let page = query(crate::list_references(&machine.access(), &request))?;
         references.extend(page.references);
         request.after = page.next;
         if request.after.is_none() {
@@ -263,26 +265,26 @@ fn verify_finds_the_chunks_of_every_reference() {
             .map(|text| all_references(&machine, kind, text, true).unwrap().len());
         assert_eq!(by_name, [has_name.into(), 0], "{kind:?}");
 
-        let blobs = machine
-            .access()
-            .list_kept_blobs(&ListKeptBlobs { reference: reference.id, after: None })
-            .unwrap()
-            .blobs;
+        let blobs = crate::list_kept_blobs(
+            &machine.access(),
+            &ListKeptBlobs { reference: reference.id, after: None },
+        )
+        .unwrap()
+        .blobs;
         assert_eq!(
             Vec::from_iter(blobs.iter().map(|kept_blob| (kept_blob.number, kept_blob.size))),
             [(blob, BYTES)]
         );
 
         let groups = match reference.id.inode() {
-            Some(inode) => query(machine.access().locate(&LocateGroups {
-                inode,
-                blob,
-                first: GroupIndex(0),
-                limit: 1,
-            })),
-            None => query(
-                machine.access().locate_open_blob(&LocateOpenBlob { blob, first: GroupIndex(0) }),
-            ),
+            Some(inode) => query(crate::locate(
+                &machine.access(),
+                &LocateGroups { inode, blob, first: GroupIndex(0), limit: 1 },
+            )),
+            None => query(crate::locate_open_blob(
+                &machine.access(),
+                &LocateOpenBlob { blob, first: GroupIndex(0) },
+            )),
         };
         assert_eq!(groups.unwrap()[0].chunks.len(), 1);
     }
@@ -305,7 +307,7 @@ fn references_are_listed_read_and_changed_only_with_rights() {
             Err(Refusal::AccessDenied { .. })
         ));
         assert_eq!(
-            query(fixture.bucket.machine.access().list_kept_blobs(&blobs)),
+            query(crate::list_kept_blobs(&fixture.bucket.machine.access(), &blobs)),
             Err(Refusal::NotFound)
         );
 
@@ -317,7 +319,10 @@ fn references_are_listed_read_and_changed_only_with_rights() {
         };
         let may_read = kind != ReferenceKind::Upload;
         assert_eq!(
-            [item.may_read, fixture.bucket.machine.access().list_kept_blobs(&blobs).is_ok()],
+            [
+                item.may_read,
+                crate::list_kept_blobs(&fixture.bucket.machine.access(), &blobs).is_ok()
+            ],
             [may_read; 2]
         );
         assert!(fixture.set_copies(Some(1)).is_err());
@@ -329,12 +334,11 @@ fn references_are_listed_read_and_changed_only_with_rights() {
 #[test]
 fn quotas_and_du_count_every_reference_as_the_list_says() {
     for kind in ReferenceKind::ALL {
-        let reply = Fixture::new(kind)
-            .bucket
-            .machine
-            .access()
-            .show_usage(&ShowUsage { target: by_name("pics") })
-            .unwrap();
+        let reply = crate::show_usage(
+            &Fixture::new(kind).bucket.machine.access(),
+            &ShowUsage { target: by_name("pics") },
+        )
+        .unwrap();
 
         let expected = match kind.quota_effect() {
             QuotaEffect::Used => [BYTES, 0],
@@ -495,11 +499,7 @@ fn a_locked_version_that_is_abandoned_stays_and_is_repaired() {
             .map(|node| (node, (NodeMode::Draining, Default::default())))
             .collect();
         let request = CountCopies { without: Some(NodeId(1)), after: None };
-        fixture
-            .bucket
-            .machine
-            .access()
-            .count_copies(request, &live)
+        crate::count_copies(&fixture.bucket.machine.access(), request, &live)
             .unwrap()
             .totals
             .under_replicated

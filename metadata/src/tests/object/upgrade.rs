@@ -79,7 +79,7 @@ impl Machine {
         let mut lines = Vec::new();
         for principal in [anonymous(), user("bob"), user("carol")] {
             let request = ListGrants { principal, after: None };
-            let mut grants = self.access().list_grants(&request).unwrap();
+            let mut grants = crate::list_grants(&self.access(), &request).unwrap();
             grants.sort_by_key(|grant| grant.name.clone());
 
             lines.extend(grants.iter().map(|Grant { name, principal, rights, .. }| {

@@ -125,7 +125,7 @@ fn has_name(state: &Memory, name: &DirectoryName) -> bool {
 fn false_items(state: &Memory, user: &str, facts: &LeaseFacts) -> Vec<CachedItem> {
     let id = facts.subject.entry.as_ref().unwrap().inode();
     let Ok(access) = Access::of(state, &caller(user)) else { return vec![CachedItem::Lease(id)] };
-    let find = |target| query(access.find_entry(&target)).ok().map(without_name);
+    let find = |target| query(crate::find_entry(&access, &target)).ok().map(without_name);
     let cached_reply = |entry| Some(without_name(FoundEntry { entry, ..facts.subject.clone() }));
 
     // A directory that the user may list comes with its last component.

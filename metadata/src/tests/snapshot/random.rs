@@ -209,7 +209,7 @@ impl Run {
 
         for blob in needed_blobs {
             let references =
-                self.machine.access().find_references(&FindReferences { blob }).unwrap();
+                crate::find_references(&self.machine.access(), &FindReferences { blob }).unwrap();
             assert!(!references.is_empty());
         }
     }
@@ -218,10 +218,11 @@ impl Run {
 impl Machine {
     /// Lists the files below a prefix, without the directories.
     fn list_in(&self, prefix: &str) -> Vec<FileInfo> {
-        let page = self
-            .access()
-            .list(&ListFiles { prefix: prefix.into(), after: None, limit: 99 })
-            .unwrap();
+        let page = crate::list(
+            &self.access(),
+            &ListFiles { prefix: prefix.into(), after: None, limit: 99 },
+        )
+        .unwrap();
         page.entries
             .into_iter()
             .filter_map(|entry| if let ListEntry::File(file) = entry { Some(file) } else { None })

@@ -1,0 +1,47 @@
+//! Changes the grant of one user or group on one directory.
+
+use super::user;
+use crate::inode::{description, grants, level_4};
+use crate::state::Transaction;
+use crate::table::MetadataError;
+use crate::tree::{deleted_settings, path};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::model::{ChangeGrant, ChangedGrant, EventPlace, Principal};
+
+/// Changes the rights that a user or group has on a directory.
+pub fn apply(
+    tx: &mut Transaction<'_>,
+    request: &ChangeGrant,
+) -> Result<ChangedGrant, MetadataError> {
+    let ChangeGrant { ref directory, ref principal, added, removed } = *request;
+    if !level_4::can_store(tx, added) {
+        return Err(Refusal::Malformed.into());
+    }
+    let removed = if level_4::can_store(tx, removed) { removed } else { removed.broadened() };
+
+    // Adding rights needs a user who was not removed. Otherwise, a valid name is enough.
+    match principal {
+        Principal::User(name) if !added.is_empty() => user::check_usable(&tx.state, name)?,
+        _ => user::check_name(principal.name())?,
+    }
+
+    let (id, _, record) = path::resolve(&tx.state, Some(tx.counters.time), directory)?;
+    record.directory().ok_or(Refusal::NotDirectory)?;
+
+    let before = grants::on(&tx.state, id)?.0.remove(principal).unwrap_or_default();
+    let after = (before | added).revoke(removed);
+    if after != before {
+        grants::set(tx, id, principal, after)?;
+    }
+    // Granting a right that already exists makes the caller its granter.
+    grants::record_granter(tx, id, principal, added & before & after)?;
+    deleted_settings::supersede(tx, id, |record| {
+        record.grants.remove(principal);
+    })?;
+
+    Ok(ChangedGrant {
+        place: EventPlace::new(id, &description::path_bytes_of(&tx.state, id, &record)?),
+        before,
+        after,
+    })
+}

@@ -23,53 +23,53 @@ enum Tokens {
     WholeBlob,
 }
 
-impl Machine {
-    fn tokens(&self, user: &str, inode: InodeId, blob: Option<BlobNumber>) -> Tokens {
-        let request = LocateGroups { inode, blob: blob.unwrap(), first: GroupIndex(0), limit: 1 };
-        match self.query_as(user, |access| crate::locate(access, &request)) {
-            Ok(groups) if groups[0].is_concealed() => Tokens::ChecksOnly,
-            Ok(_) => Tokens::WholeBlob,
-            Err(_) => Tokens::Refused,
-        }
+fn tokens(machine: &Machine, user: &str, inode: InodeId, blob: Option<BlobNumber>) -> Tokens {
+    let request = LocateGroups { inode, blob: blob.unwrap(), first: GroupIndex(0), limit: 1 };
+    match machine.query_as(user, |access| crate::locate(access, &request)) {
+        Ok(groups) if groups[0].is_concealed() => Tokens::ChecksOnly,
+        Ok(_) => Tokens::WholeBlob,
+        Err(_) => Tokens::Refused,
     }
+}
 
-    /// Returns the ranges of `blob` that mallory gets a permit for, by reading a whole revision.
-    fn permitted(&self, revision: Revision, blob: Option<BlobNumber>) -> Option<Vec<Range<u32>>> {
-        let request = PermitRead { revision, spans: vec![(0..1000).into()], needs_rebuild: false };
-        let permit =
-            self.query_as("mallory", |access| crate::permit_read(access, &request)).ok()?;
-        let chunks =
-            permit.chunks.into_iter().filter(|chunk| Some(chunk.group.blob.number) == blob);
-        Some(chunks.flat_map(|chunk| chunk.ranges).collect())
-    }
+/// Returns the ranges of `blob` that mallory gets a permit for, by reading a whole revision.
+fn permitted(
+    machine: &Machine,
+    revision: Revision,
+    blob: Option<BlobNumber>,
+) -> Option<Vec<Range<u32>>> {
+    let request = PermitRead { revision, spans: vec![(0..1000).into()], needs_rebuild: false };
+    let permit = machine.query_as("mallory", |access| crate::permit_read(access, &request)).ok()?;
+    let chunks = permit.chunks.into_iter().filter(|chunk| Some(chunk.group.blob.number) == blob);
+    Some(chunks.flat_map(|chunk| chunk.ranges).collect())
+}
 
-    fn can_list_extents(&self, user: &str, file: &FileInfo) -> bool {
-        let request = ListExtents { revision: file.revision(), span: (0..30).into() };
-        self.query_as(user, |access| crate::list_extents(access, &request)).is_ok()
-    }
+fn can_list_extents(machine: &Machine, user: &str, file: &FileInfo) -> bool {
+    let request = ListExtents { revision: file.revision(), span: (0..30).into() };
+    machine.query_as(user, |access| crate::list_extents(access, &request)).is_ok()
+}
 
-    fn mallory_can_copy(&mut self, file: &FileInfo) -> bool {
-        let copy = copy_of(file, "home/mallory/copy", Expect::Any);
-        self.as_user("mallory", |machine| machine.once(copy)).is_ok()
-    }
+fn mallory_can_copy(machine: &mut Machine, file: &FileInfo) -> bool {
+    let copy = copy_of(file, "home/mallory/copy", Expect::Any);
+    machine.as_user("mallory", |machine| machine.once(copy)).is_ok()
+}
 
-    /// Sets a directory's class, and applies it to one of its files.
-    fn change_class(
-        &mut self,
-        user: &'static str,
-        file: &str,
-        class: ClassPreference,
-    ) -> AppliedClass {
-        let target = by_name(file.rsplit_once('/').unwrap().0);
-        self.as_user(user, |machine| {
-            machine.once(SetClass { target, class: Some(class) }).unwrap();
-            machine.apply(ApplyClass { files: vec![path(file)], ..ApplyClass::default() }).unwrap()
-        })
-    }
+/// Sets a directory's class, and applies it to one of its files.
+fn change_class(
+    machine: &mut Machine,
+    user: &'static str,
+    file: &str,
+    class: ClassPreference,
+) -> AppliedClass {
+    let target = by_name(file.rsplit_once('/').unwrap().0);
+    machine.as_user(user, |machine| {
+        machine.once(SetClass { target, class: Some(class) }).unwrap();
+        machine.apply(ApplyClass { files: vec![path(file)], ..ApplyClass::default() }).unwrap()
+    })
+}
 
-    fn blob_of(&self, file: &FileInfo) -> crate::record::BlobRecord {
-        BLOBS.referred(&self.state, file.blob.unwrap()).unwrap()
-    }
+fn blob_of(machine: &Machine, file: &FileInfo) -> crate::record::BlobRecord {
+    BLOBS.referred(&machine.state, file.blob.unwrap()).unwrap()
 }
 
 #[test]
@@ -89,16 +89,16 @@ fn a_move_a_link_or_a_new_grant_does_not_share_an_edited_revision() {
         let edited = machine.send(write(&secret, 0..30)).unwrap();
         share(&mut machine, secret.inode);
 
-        assert!(machine.can_list_extents("mallory", &edited), "way {number}");
-        assert!(!machine.can_list_extents("mallory", &secret), "way {number}");
-        assert!(!machine.mallory_can_copy(&secret), "way {number}");
-        assert_eq!(machine.permitted(secret.revision(), secret.blob), None);
-        assert_eq!(machine.tokens("mallory", secret.inode, secret.blob), Tokens::Refused);
+        assert!(can_list_extents(&machine, "mallory", &edited), "way {number}");
+        assert!(!can_list_extents(&machine, "mallory", &secret), "way {number}");
+        assert!(!mallory_can_copy(&mut machine, &secret), "way {number}");
+        assert_eq!(permitted(&machine, secret.revision(), secret.blob), None);
+        assert_eq!(tokens(&machine, "mallory", secret.inode, secret.blob), Tokens::Refused);
 
         // A later edit where she can read it does not open the earlier one.
         machine.send(write(&edited, 0..5)).unwrap();
-        assert!(machine.can_list_extents("mallory", &edited), "way {number}");
-        assert_ne!(machine.tokens("mallory", secret.inode, secret.blob), Tokens::WholeBlob);
+        assert!(can_list_extents(&machine, "mallory", &edited), "way {number}");
+        assert_ne!(tokens(&machine, "mallory", secret.inode, secret.blob), Tokens::WholeBlob);
     }
 }
 
@@ -109,12 +109,12 @@ fn a_read_survives_an_edit_and_a_rename_but_a_copy_needs_history() {
     machine.send(write(&file, 0..30)).unwrap();
     machine.once(move_of("home/alice/d/f", "home/alice/g")).unwrap();
 
-    assert!(machine.can_list_extents("mallory", &file));
-    assert_eq!(machine.permitted(file.revision(), file.blob), Some(vec![0..30; 1]));
-    assert!(!machine.mallory_can_copy(&file));
+    assert!(can_list_extents(&machine, "mallory", &file));
+    assert_eq!(permitted(&machine, file.revision(), file.blob), Some(vec![0..30; 1]));
+    assert!(!mallory_can_copy(&mut machine, &file));
 
     machine.grant("home/alice", user("mallory"), "read").unwrap();
-    assert!(machine.mallory_can_copy(&file));
+    assert!(mallory_can_copy(&mut machine, &file));
 }
 
 #[test]
@@ -124,9 +124,9 @@ fn the_blob_of_an_old_version_is_located_only_where_it_was_replaced() {
     machine.grant("shared", user("alice"), "all").unwrap();
     machine.once(move_of("home/alice/d/f", "shared/f")).unwrap();
 
-    assert_eq!(machine.tokens("mallory", secret.inode, rewritten.blob), Tokens::WholeBlob);
-    assert_eq!(machine.tokens("mallory", secret.inode, secret.blob), Tokens::Refused);
-    assert_eq!(machine.tokens("alice", secret.inode, secret.blob), Tokens::WholeBlob);
+    assert_eq!(tokens(&machine, "mallory", secret.inode, rewritten.blob), Tokens::WholeBlob);
+    assert_eq!(tokens(&machine, "mallory", secret.inode, secret.blob), Tokens::Refused);
+    assert_eq!(tokens(&machine, "alice", secret.inode, secret.blob), Tokens::WholeBlob);
 }
 
 #[test]
@@ -149,9 +149,9 @@ fn a_reader_gets_only_the_bytes_that_the_file_still_has() {
         let in_snapshot = Revision { inode: file.inode.in_snapshots(), commit: snapshot.number };
 
         for revision in [edited.revision(), in_snapshot] {
-            assert_eq!(machine.tokens("alice", revision.inode, file.blob), Tokens::WholeBlob);
-            assert_eq!(machine.tokens("mallory", revision.inode, file.blob), Tokens::ChecksOnly);
-            assert_eq!(machine.permitted(revision, file.blob), visible);
+            assert_eq!(tokens(&machine, "alice", revision.inode, file.blob), Tokens::WholeBlob);
+            assert_eq!(tokens(&machine, "mallory", revision.inode, file.blob), Tokens::ChecksOnly);
+            assert_eq!(permitted(&machine, revision, file.blob), visible);
         }
     }
 }
@@ -171,7 +171,7 @@ fn repeated_bytes_do_not_make_up_for_hidden_ones_among_many_extents() {
     machine.grant("home/alice/d", user("mallory"), "list,read").unwrap();
     for commit in [copy, edit] {
         let repeating = machine.send(commit).unwrap();
-        assert_eq!(machine.tokens("mallory", repeating.inode, file.blob), Tokens::ChecksOnly);
+        assert_eq!(tokens(&machine, "mallory", repeating.inode, file.blob), Tokens::ChecksOnly);
     }
 }
 
@@ -180,7 +180,7 @@ fn a_blob_without_hidden_bytes_needs_no_permit() {
     let (mut machine, file) = with_file();
     machine.grant("home/alice", user("mallory"), "read").unwrap();
     machine.send(append("home/alice/d/f", 9)).unwrap();
-    assert_eq!(machine.tokens("mallory", file.inode, file.blob), Tokens::WholeBlob);
+    assert_eq!(tokens(&machine, "mallory", file.inode, file.blob), Tokens::WholeBlob);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn storage_nodes_of_level_4_get_tokens_that_they_know() {
     machine.share("shared", "mallory", "read");
     let file = machine.send(new_file("shared/f", Expect::Absent, 30)).unwrap();
     machine.send(write(&file, 10..20)).unwrap();
-    assert_eq!(machine.tokens("mallory", file.inode, file.blob), Tokens::WholeBlob);
+    assert_eq!(tokens(&machine, "mallory", file.inode, file.blob), Tokens::WholeBlob);
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_shared_blob_moves_to_hdds_only_for_a_manager_of_all_its_files() {
     let (mut machine, file) = with_file();
     join_with(&mut machine, 2, "", DiskClass::Hdd);
     machine.grant("home/alice", user("mallory"), "read").unwrap();
-    assert!(machine.mallory_can_copy(&file));
+    assert!(mallory_can_copy(&mut machine, &file));
 
     for (user, name, class, expected, shared_blobs) in [
         ("mallory", "home/mallory/copy", Hdd, DiskClass::Ssd, 1),
@@ -208,8 +208,8 @@ fn a_shared_blob_moves_to_hdds_only_for_a_manager_of_all_its_files() {
         ("mallory", "home/mallory/copy", Ssd, DiskClass::Hdd, 1),
         ("alice", "home/alice/d/f", Ssd, DiskClass::Ssd, 0),
     ] {
-        let result = machine.change_class(user, name, class);
-        assert_eq!(machine.blob_of(&file).class(), expected, "{user} {class}");
+        let result = change_class(&mut machine, user, name, class);
+        assert_eq!(blob_of(&machine, &file).class(), expected, "{user} {class}");
         assert_eq!(*result.shared_blobs, shared_blobs, "{user} {class}");
     }
 
@@ -217,8 +217,8 @@ fn a_shared_blob_moves_to_hdds_only_for_a_manager_of_all_its_files() {
     machine.take_snapshot("home/alice", "s").unwrap();
     machine.remove("home/alice/d/f");
     machine.reclaim_all();
-    machine.change_class("mallory", "home/mallory/copy", Hdd);
-    assert_eq!(machine.blob_of(&file).class(), DiskClass::Ssd);
+    change_class(&mut machine, "mallory", "home/mallory/copy", Hdd);
+    assert_eq!(blob_of(&machine, &file).class(), DiskClass::Ssd);
 }
 
 #[test]
@@ -246,12 +246,12 @@ fn a_shared_blob_keeps_the_copies_that_other_users_need() {
         machine.as_user("mallory", |machine| machine.once(request)).unwrap();
     };
     machine.grant("home/alice", user("mallory"), "read").unwrap();
-    assert!(machine.mallory_can_copy(&file));
+    assert!(mallory_can_copy(&mut machine, &file));
 
     lower(&mut machine, "home/mallory/copy");
     machine.remove("home/mallory/copy");
     machine.reclaim_all();
-    assert_eq!(machine.blob_of(&file).copies(), 3);
+    assert_eq!(blob_of(&machine, &file).copies(), 3);
 
     // The file's old version stays with alice when the file moves to mallory.
     let same_bytes =
@@ -259,5 +259,5 @@ fn a_shared_blob_keeps_the_copies_that_other_users_need() {
     machine.once(same_bytes).unwrap();
     machine.once(move_of("home/alice/d/f", "home/mallory/f")).unwrap();
     lower(&mut machine, "home/mallory/f");
-    assert_eq!(machine.blob_of(&file).copies(), 3);
+    assert_eq!(blob_of(&machine, &file).copies(), 3);
 }

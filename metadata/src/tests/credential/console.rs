@@ -21,18 +21,16 @@ fn with_password() -> Machine {
     machine
 }
 
-impl Machine {
-    /// Signs alice in with the key `number`.
-    fn open_console(&mut self, number: u8, password: &str) -> Result<Caller, Refusal> {
-        let (name, key) = ("alice".to_owned(), key(number));
-        let basis = SessionBasis::Password(hash(password));
-        let role = self.apply(OpenConsoleSession { user: name.clone(), key, basis })?;
-        Ok(Caller::Console { name, is_admin: role == Role::Admin, key })
-    }
+/// Signs alice in with the key `number`.
+fn open_console(machine: &mut Machine, number: u8, password: &str) -> Result<Caller, Refusal> {
+    let (name, key) = ("alice".to_owned(), key(number));
+    let basis = SessionBasis::Password(hash(password));
+    let role = machine.apply(OpenConsoleSession { user: name.clone(), key, basis })?;
+    Ok(Caller::Console { name, is_admin: role == Role::Admin, key })
+}
 
-    fn serves(&self, caller: &Caller) -> bool {
-        Access::of(&self.state, caller).is_ok()
-    }
+fn serves(machine: &Machine, caller: &Caller) -> bool {
+    Access::of(&machine.state, caller).is_ok()
 }
 
 #[test]
@@ -59,11 +57,11 @@ fn a_session_ends_with_whatever_it_rests_on() {
     for (index, end) in endings.into_iter().enumerate() {
         let mut machine = with_password();
         machine.once(administration(true)).unwrap();
-        let session = machine.open_console(50, "first").unwrap();
-        assert!(session.is_privileged() && machine.serves(&session));
+        let session = open_console(&mut machine, 50, "first").unwrap();
+        assert!(session.is_privileged() && serves(&machine, &session));
 
         end(&mut machine);
-        assert!(!machine.serves(&session), "ending {index}");
+        assert!(!serves(&machine, &session), "ending {index}");
     }
 }
 
@@ -74,7 +72,10 @@ fn a_recovery_does_not_bring_back_a_replaced_password() {
     machine.once(set_password("second")).unwrap();
 
     for mut machine in [recovered(backup, &machine), machine] {
-        assert_eq!(machine.open_console(50, "first"), Err(SignOnRefusal::WrongPassword.into()));
+        assert_eq!(
+            open_console(&mut machine, 50, "first"),
+            Err(SignOnRefusal::WrongPassword.into())
+        );
     }
 }
 
@@ -84,19 +85,19 @@ fn too_many_sessions_end_the_oldest() {
     let sessions = Vec::from_iter(
         (0..=dfs_core::limit::CONSOLE_SESSIONS_PER_USER_MAX as u8).rev().map(|number| {
             machine.wait(1);
-            machine.open_console(100 + number, "first").unwrap()
+            open_console(&mut machine, 100 + number, "first").unwrap()
         }),
     );
     assert!(
-        !machine.serves(&sessions[0])
-            && sessions[1..].iter().all(|session| machine.serves(session))
+        !serves(&machine, &sessions[0])
+            && sessions[1..].iter().all(|session| serves(&machine, session))
     );
 }
 
 #[test]
 fn what_a_session_makes_survives_a_new_password_and_is_found_by_its_time() {
     let mut machine = with_password();
-    let caller = machine.open_console(50, "first").unwrap();
+    let caller = open_console(&mut machine, 50, "first").unwrap();
     let id = "made".parse().unwrap();
     let request = CreateAccessKey {
         id,
@@ -121,7 +122,7 @@ fn a_thief_does_not_escape_by_setting_the_password_again() {
     let mut machine = with_password();
     machine.once(administration(true)).unwrap();
     machine.wait(1000);
-    let caller = machine.open_console(50, "first").unwrap();
+    let caller = open_console(&mut machine, 50, "first").unwrap();
     let entry = machine.entry(machine.key(77).of(set_password("own")));
     machine.execute(Entry { caller, ..entry }).unwrap();
 
@@ -136,12 +137,12 @@ fn a_thief_does_not_escape_by_setting_the_password_again() {
 fn a_second_promotion_does_not_revive_a_session() {
     let mut machine = with_password();
     machine.once(administration(true)).unwrap();
-    let session = machine.open_console(50, "first").unwrap();
+    let session = open_console(&mut machine, 50, "first").unwrap();
 
     for is_member in [false, true] {
         machine.once(administration(is_member)).unwrap();
     }
-    assert!(!machine.serves(&session));
+    assert!(!serves(&machine, &session));
 }
 
 #[test]
@@ -155,19 +156,18 @@ fn a_one_time_password_opens_one_session_even_after_a_recovery() {
 
     let mut machine = founded();
     machine.once_with_key(ROOT, SetPassword { user: "alice".into(), hash: Some(first) }).unwrap();
-    assert_eq!(machine.open_console(50, "once"), Err(wrong.clone()));
+    assert_eq!(open_console(&mut machine, 50, "once"), Err(wrong.clone()));
     let backup = machine.clone();
 
     // The console repeats a request whose reply was lost.
     for _ in 0..2 {
         assert_eq!(redeem(&mut machine, 50, "lasting"), Ok(Role::Client));
     }
-    assert!(machine.serves(&Caller::Console {
-        name: "alice".into(),
-        is_admin: false,
-        key: key(50)
-    }));
-    assert!(machine.open_console(51, "lasting").is_ok());
+    assert!(serves(
+        &machine,
+        &Caller::Console { name: "alice".into(), is_admin: false, key: key(50) }
+    ));
+    assert!(open_console(&mut machine, 51, "lasting").is_ok());
 
     for mut machine in [recovered(backup, &machine), machine] {
         assert_eq!(redeem(&mut machine, 52, "the reader's"), Err(wrong.clone()));

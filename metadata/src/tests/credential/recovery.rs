@@ -7,25 +7,23 @@ use crate::recovery::admit_administrator;
 /// The time of the recoveries, in seconds.
 const AT: u64 = 1_800_000_000;
 
-impl Machine {
-    /// Builds a storage node's report that it has saved `saved` entries of the revocation list.
-    fn list_report(&self, id: u64, saved: u64) -> RecordListReport {
-        RecordListReport {
-            node: NodeId(id),
-            incarnation: node(&self.state, NodeId(id)).unwrap().unwrap().incarnation,
-            saved,
-        }
+/// Builds a storage node's report that it has saved `saved` entries of the revocation list.
+fn list_report(machine: &Machine, id: u64, saved: u64) -> RecordListReport {
+    RecordListReport {
+        node: NodeId(id),
+        incarnation: node(&machine.state, NodeId(id)).unwrap().unwrap().incarnation,
+        saved,
     }
+}
 
-    /// Records that storage node `id` has saved `saved` entries of the revocation list.
-    fn report_list(&mut self, id: u64, saved: u64) {
-        self.apply(self.list_report(id, saved)).unwrap();
-    }
+/// Records that storage node `id` has saved `saved` entries of the revocation list.
+fn report_list(machine: &mut Machine, id: u64, saved: u64) {
+    machine.apply(list_report(machine, id, saved)).unwrap();
+}
 
-    /// Records a key's first use. Returns false if the key has to wait for admission.
-    fn use_key(&mut self, presented: &PresentedKey) -> Result<bool, Refusal> {
-        self.apply(RecordKeyUse { presented: presented.clone() })
-    }
+/// Records a key's first use. Returns false if the key has to wait for admission.
+fn use_key(machine: &mut Machine, presented: &PresentedKey) -> Result<bool, Refusal> {
+    machine.apply(RecordKeyUse { presented: presented.clone() })
 }
 
 /// Builds the command that records the first use of key `id`, by node 1 of `role` on host `oak`.
@@ -84,8 +82,8 @@ fn an_unknown_key_of_a_metadata_node_waits_until_the_node_is_a_member() {
         query(check_raft_peer(&machine.state, &ghost)),
         Err(Refusal::KeyNotAdmitted { key: ghost.key })
     );
-    assert_eq!(machine.use_key(&ghost), Ok(false));
-    assert_eq!(machine.use_key(&PresentedKey { is_member: true, ..ghost }), Ok(true));
+    assert_eq!(use_key(&mut machine, &ghost), Ok(false));
+    assert_eq!(use_key(&mut machine, &PresentedKey { is_member: true, ..ghost }), Ok(true));
     assert_eq!(admission_waits(&machine.state).unwrap().keys, 0);
 }
 
@@ -96,7 +94,7 @@ fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_
     let mut machine = founded();
     machine.register(3, 3, 3).unwrap();
     machine.register(4, 4, 4).unwrap();
-    let stale_report = machine.list_report(1, 0);
+    let stale_report = list_report(&machine, 1, 0);
 
     recover(&mut machine, AT);
     let admin = RecoveryAdmin { key: key(7), name: "rescuer".into(), host: None };
@@ -121,7 +119,7 @@ fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_
 
     // Nodes 1 and 2 return their lists and node 3 is removed, which leaves only node 4.
     for node in 1..=2 {
-        machine.report_list(node, 0);
+        report_list(&mut machine, node, 0);
     }
     machine.once(SetNodeMode { node: NodeId(3), mode: NodeMode::Removed }).unwrap();
     assert_eq!(admission_waits(&machine.state).unwrap().lists, [NodeId(4)]);
@@ -147,12 +145,12 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
     ];
     // The first use puts a key on the waiting list (`Ok(false)`), and later uses are refused.
     for ghost in &unknown_keys {
-        assert_eq!(machine.use_key(ghost), Ok(false));
+        assert_eq!(use_key(&mut machine, ghost), Ok(false));
         assert_eq!(
             query(judge_public_key(&machine.state, ghost)),
             Err(Refusal::KeyNotAdmitted { key: ghost.key })
         );
-        assert_eq!(machine.use_key(ghost), Err(Refusal::KeyNotAdmitted { key: ghost.key }));
+        assert_eq!(use_key(&mut machine, ghost), Err(Refusal::KeyNotAdmitted { key: ghost.key }));
     }
 
     assert_eq!(
@@ -160,7 +158,7 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
         (3, Some(CredentialState::Waiting))
     );
     // A storage node's key does not have to wait.
-    assert_eq!(machine.use_key(&presented(6, Role::Storage, "9")), Ok(true));
+    assert_eq!(use_key(&mut machine, &presented(6, Role::Storage, "9")), Ok(true));
 
     let admit = |machine: &mut Machine, id| {
         machine.once_with_key(ROOT, AdmitKey { key: key(id), holder: None })
@@ -172,7 +170,7 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
         [Err(Refusal::NotFound), Ok(true), Ok(false), Err(Refusal::NotFound)]
     );
 
-    assert_eq!(machine.use_key(&unknown_keys[0]), Err(Refusal::Revoked));
+    assert_eq!(use_key(&mut machine, &unknown_keys[0]), Err(Refusal::Revoked));
     assert_eq!(
         query(judge_public_key(&machine.state, &unknown_keys[1])),
         Ok(PublicKeyVerdict::Listed)
@@ -198,7 +196,7 @@ fn the_authority_lets_a_key_in_only_with_a_certificate_from_after_the_recovery()
             ..presented(id, Role::Admin, "bob")
         };
         assert_eq!(machine.apply(RecordRootKey { presented: signed(id) }), Ok(is_accepted));
-        assert_eq!(machine.use_key(&signed(id + 10)), Ok(is_accepted));
+        assert_eq!(use_key(&mut machine, &signed(id + 10)), Ok(is_accepted));
     }
 }
 
@@ -267,11 +265,11 @@ fn the_lost_key_of_a_metadata_node_is_revoked_and_its_signatures_count_until_all
     );
 
     // Storage node 1 has saved the list's one new entry, and node 2 has not.
-    machine.report_list(1, 1);
-    machine.report_list(2, 0);
+    report_list(&mut machine, 1, 1);
+    report_list(&mut machine, 2, 0);
     assert!(is_replaced_signer(&machine.state, key(14)).unwrap(), "node 2 has an older list");
 
-    machine.report_list(2, 1);
+    report_list(&mut machine, 2, 1);
     assert!(!is_replaced_signer(&machine.state, key(14)).unwrap());
 }
 

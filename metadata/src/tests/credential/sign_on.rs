@@ -30,52 +30,55 @@ fn with_provider() -> Machine {
     machine
 }
 
-impl Machine {
-    /// Does what the leader does with a verified token, and returns a temporary key.
-    fn sign_in(&mut self, subject: &str, name: &str, groups: &[&str]) -> Result<Signer, Refusal> {
-        let command = RecordSignIn {
-            identity: identity(subject),
-            provider: query(provider(&self.state, ISSUER))?.generation,
-            name: name.to_owned(),
-            groups: groups.iter().map(ToString::to_string).collect(),
-        };
+/// Does what the leader does with a verified token, and returns a temporary key.
+fn sign_in(
+    machine: &mut Machine,
+    subject: &str,
+    name: &str,
+    groups: &[&str],
+) -> Result<Signer, Refusal> {
+    let command = RecordSignIn {
+        identity: identity(subject),
+        provider: query(provider(&machine.state, ISSUER))?.generation,
+        name: name.to_owned(),
+        groups: groups.iter().map(ToString::to_string).collect(),
+    };
 
-        let now = timestamp(self.now).wall;
-        let parent = match query(command.look_up(&self.state, now))? {
-            Some(parent) => parent,
-            None => self.apply(command)?,
-        };
-        let limits = AssumeRole { seconds: 900, scope: None };
-        Ok(query(issue_temporary_key(&self.state, parent, &limits, 1, now))?.signer())
-    }
+    let now = timestamp(machine.now).wall;
+    let parent = match query(command.look_up(&machine.state, now))? {
+        Some(parent) => parent,
+        None => machine.apply(command)?,
+    };
+    let limits = AssumeRole { seconds: 900, scope: None };
+    Ok(query(issue_temporary_key(&machine.state, parent, &limits, 1, now))?.signer())
+}
 
-    /// Returns the user for whom a signer acts.
-    fn user_of(&self, signer: &Signer) -> Result<String, Refusal> {
-        let caller = Caller::Signed { gateway: String::new(), signer: signer.clone() };
-        query(Access::of(&self.state, &caller))?;
-        Ok(query(authenticate(&self.state, signer, timestamp(self.now).wall))?.user)
-    }
+/// Returns the user for whom a signer acts.
+fn user_of(machine: &Machine, signer: &Signer) -> Result<String, Refusal> {
+    let caller = Caller::Signed { gateway: String::new(), signer: signer.clone() };
+    query(Access::of(&machine.state, &caller))?;
+    Ok(query(authenticate(&machine.state, signer, timestamp(machine.now).wall))?.user)
+}
 
-    fn groups_of(&self, user: &str) -> Vec<String> {
-        Vec::from_iter(USERS.get(&self.state, user.to_owned()).unwrap().unwrap().groups)
-    }
+fn groups_of(machine: &Machine, user: &str) -> Vec<String> {
+    Vec::from_iter(USERS.get(&machine.state, user.to_owned()).unwrap().unwrap().groups)
 }
 
 #[test]
 fn a_user_is_bound_to_the_subject_and_a_repeated_sign_in_costs_no_entry() {
     let mut machine = with_provider();
-    machine.sign_in("1", "dana", &[]).unwrap();
+    sign_in(&mut machine, "1", "dana", &[]).unwrap();
 
     let entries = machine.log.len();
-    let key = machine.sign_in("1", "renamed", &[]).unwrap();
-    assert_eq!((machine.user_of(&key).unwrap().as_str(), machine.log.len()), ("dana", entries));
+    let key = sign_in(&mut machine, "1", "renamed", &[]).unwrap();
+    assert_eq!((user_of(&machine, &key).unwrap().as_str(), machine.log.len()), ("dana", entries));
 }
 
 #[test]
 fn a_sign_in_takes_over_no_name_and_no_home() {
     let mut machine = with_provider();
-    machine.sign_in("1", "dana", &[]).unwrap();
-    machine.sign_in("2", "gone", &[]).unwrap();
+    sign_in(&mut machine, "1", "dana", &[]).unwrap();
+    sign_in(&mut machine, "2", "gone", &[]).unwrap();
     machine.once(RemoveUser { name: "gone".into() }).unwrap();
     machine.invite_with(ROOT, 5, InvitedRole::Admin("invited".into()));
     machine.make_directory(901, "home/stray").unwrap();
@@ -83,13 +86,13 @@ fn a_sign_in_takes_over_no_name_and_no_home() {
     // `root` has only a certificate, and no record of a user.
     for name in ["alice", "root", "dana", "gone", "invited", "stray", "anonymous"] {
         let taken = SignOnRefusal::NameTaken { user: name.into(), identity: identity("3").into() };
-        assert_eq!(machine.sign_in("3", name, &[]), Err(taken.into()));
+        assert_eq!(sign_in(&mut machine, "3", name, &[]), Err(taken.into()));
     }
-    assert!(machine.sign_in("2", "returned", &[]).is_err());
+    assert!(sign_in(&mut machine, "2", "returned", &[]).is_err());
 
     machine.once(bind("alice", Some("3"))).unwrap();
-    let key = machine.sign_in("3", "root", &[]).unwrap();
-    assert_eq!(machine.user_of(&key).unwrap(), "alice");
+    let key = sign_in(&mut machine, "3", "root", &[]).unwrap();
+    assert_eq!(user_of(&machine, &key).unwrap(), "alice");
 }
 
 #[test]
@@ -98,12 +101,12 @@ fn a_sign_in_replaces_only_the_groups_that_the_provider_gave() {
     machine.once(alice_in_team(true)).unwrap();
     machine.once(bind("alice", Some("1"))).unwrap();
 
-    machine.sign_in("1", "alice", &["lab", "team"]).unwrap();
-    assert_eq!(machine.groups_of("alice"), ["lab", "team"]);
-    machine.sign_in("1", "alice", &["sales"]).unwrap();
-    assert_eq!(machine.groups_of("alice"), ["sales", "team"]);
+    sign_in(&mut machine, "1", "alice", &["lab", "team"]).unwrap();
+    assert_eq!(groups_of(&machine, "alice"), ["lab", "team"]);
+    sign_in(&mut machine, "1", "alice", &["sales"]).unwrap();
+    assert_eq!(groups_of(&machine, "alice"), ["sales", "team"]);
     machine.once(bind("alice", None)).unwrap();
-    assert_eq!(machine.groups_of("alice"), ["team"]);
+    assert_eq!(groups_of(&machine, "alice"), ["team"]);
 }
 
 #[test]
@@ -116,15 +119,15 @@ fn all_credentials_pause_until_the_next_sign_in() {
     for (days, expected) in [(29, Ok("alice".to_owned())), (2, paused)] {
         machine.wait(days * DAY_MS);
         machine.apply(ExpireCredentials).unwrap();
-        assert_eq!(machine.user_of(&key), expected);
+        assert_eq!(user_of(&machine, &key), expected);
     }
 
     // A change that was already on its way to the log is refused too.
     let outcome = machine.as_user("alice", |machine| machine.make_directory(901, "late"));
     assert_eq!(outcome.map(drop), Err(Refusal::UserPaused { user: "alice".into() }));
 
-    machine.sign_in("1", "alice", &[]).unwrap();
-    assert!(machine.user_of(&key).is_ok());
+    sign_in(&mut machine, "1", "alice", &[]).unwrap();
+    assert!(user_of(&machine, &key).is_ok());
 }
 
 #[test]
@@ -138,13 +141,13 @@ fn what_was_withdrawn_ends_its_keys_and_does_not_return_with_a_recovery() {
     for withdraw in withdrawals {
         let mut machine = with_provider();
         machine.once(bind("alice", Some("1"))).unwrap();
-        let key = machine.sign_in("1", "alice", &[]).unwrap();
+        let key = sign_in(&mut machine, "1", "alice", &[]).unwrap();
         let backup = machine.clone();
 
         withdraw(&mut machine);
-        assert!(machine.user_of(&key).is_err());
+        assert!(user_of(&machine, &key).is_err());
         for mut machine in [recovered(backup, &machine), machine] {
-            assert!(machine.sign_in("1", "alice", &[]).is_err());
+            assert!(sign_in(&mut machine, "1", "alice", &[]).is_err());
         }
     }
 }
@@ -152,7 +155,7 @@ fn what_was_withdrawn_ends_its_keys_and_does_not_return_with_a_recovery() {
 #[test]
 fn a_name_that_a_person_chose_is_not_given_to_anybody_else() {
     let mut machine = with_provider();
-    machine.sign_in("1", "erin", &[]).unwrap();
+    sign_in(&mut machine, "1", "erin", &[]).unwrap();
 
     let bound = SignOnRefusal::NameBound { user: "erin".into(), identity: identity("1").into() };
     let user = AddUser { name: "erin".into(), home: None, settings: UserSettings::default() };
@@ -161,7 +164,7 @@ fn a_name_that_a_person_chose_is_not_given_to_anybody_else() {
 
 #[test]
 fn a_refusal_quotes_the_subject_for_a_shell() {
-    let message = with_provider().sign_in("$(id)", "alice", &[]).unwrap_err().to_string();
+    let message = sign_in(&mut with_provider(), "$(id)", "alice", &[]).unwrap_err().to_string();
     assert!(message.ends_with(&format!("--issuer {ISSUER} --subject '$(id)'`")), "{message}");
 }
 
@@ -177,20 +180,20 @@ fn a_person_stays_out_after_a_recovery_that_loses_their_user() {
     for block in blocks {
         let mut machine = with_provider();
         let backup = machine.clone();
-        machine.sign_in("1", "late", &[]).unwrap();
+        sign_in(&mut machine, "1", "late", &[]).unwrap();
         block(&mut machine);
 
         let mut machine = recovered(backup, &machine);
-        assert_eq!(machine.sign_in("1", "again", &[]), Err(SignOnRefusal::Blocked.into()));
+        assert_eq!(sign_in(&mut machine, "1", "again", &[]), Err(SignOnRefusal::Blocked.into()));
         machine.once(bind("alice", Some("1"))).unwrap();
-        assert!(machine.sign_in("1", "again", &[]).is_ok());
+        assert!(sign_in(&mut machine, "1", "again", &[]).is_ok());
     }
 }
 
 #[test]
 fn a_person_is_not_removed_if_they_could_come_back() {
     let mut machine = with_provider();
-    machine.sign_in("1", "late", &[]).unwrap();
+    sign_in(&mut machine, "1", "late", &[]).unwrap();
     let revocations = dfs_core::limit::ADMIN_REVOCATIONS_MAX;
     let full = record::Counters { revocations, ..counters(&machine.state).unwrap() };
     machine.tamper(|state| COUNTERS.put(state, (), &full));
@@ -202,7 +205,7 @@ fn a_person_is_not_removed_if_they_could_come_back() {
 #[test]
 fn a_password_does_not_keep_the_administration_that_a_provider_gave() {
     let mut machine = with_provider();
-    machine.sign_in("1", "dave", &[ADMINISTRATORS]).unwrap();
+    sign_in(&mut machine, "1", "dave", &[ADMINISTRATORS]).unwrap();
     let hash = Password("own".to_owned()).hash("dave");
     machine.once(SetPassword { user: "dave".to_owned(), hash: Some(hash) }).unwrap();
 
@@ -216,18 +219,16 @@ fn with_map(pairs: &[(&str, &str)]) -> Provider {
     Provider { group_map, ..*set_provider().settings }
 }
 
-impl Machine {
-    /// Does what the leader does before it changes a provider, or after an election.
-    fn end_unmapped_memberships(&mut self, change: Option<&ProviderChange>) {
-        let mut after = None;
-        loop {
-            let page = unmapped_members(&self.state, change, after).unwrap();
-            for removal in page.removals {
-                self.once(removal).unwrap();
-            }
-            let Some(next) = page.next else { return };
-            after = Some(next);
+/// Does what the leader does before it changes a provider, or after an election.
+fn end_unmapped_memberships(machine: &mut Machine, change: Option<&ProviderChange>) {
+    let mut after = None;
+    loop {
+        let page = unmapped_members(&machine.state, change, after).unwrap();
+        for removal in page.removals {
+            machine.once(removal).unwrap();
         }
+        let Some(next) = page.next else { return };
+        after = Some(next);
     }
 }
 
@@ -259,15 +260,15 @@ fn a_change_of_a_provider_ends_the_groups_that_it_may_no_longer_give() {
     machine.once_with_key(ROOT, SetProvider { settings: Box::new(old.clone()) }).unwrap();
     machine.once(alice_in_team(true)).unwrap();
     machine.once(bind("alice", Some("1"))).unwrap();
-    machine.sign_in("1", "alice", &["lab", "sales", "team"]).unwrap();
+    sign_in(&mut machine, "1", "alice", &["lab", "sales", "team"]).unwrap();
 
     let other = ProviderChange { issuer: "https://other.example.com".into(), settings: None };
-    machine.end_unmapped_memberships(Some(&other));
+    end_unmapped_memberships(&mut machine, Some(&other));
     for (settings, expected) in cases {
         let mut machine = machine.clone();
         let change = ProviderChange { issuer: ISSUER.to_owned(), settings };
-        machine.end_unmapped_memberships(Some(&change));
-        assert_eq!(machine.groups_of("alice"), expected, "{change:?}");
+        end_unmapped_memberships(&mut machine, Some(&change));
+        assert_eq!(groups_of(&machine, "alice"), expected, "{change:?}");
     }
 }
 
@@ -279,12 +280,12 @@ fn a_new_leader_ends_the_groups_of_every_user_whose_map_is_gone() {
 
     let names = Vec::from_iter((0..=dfs_core::limit::CHANGED_MEMBERS_MAX).map(|n| format!("u{n}")));
     for name in &names {
-        machine.sign_in(name, name, &["lab"]).unwrap();
+        sign_in(&mut machine, name, name, &["lab"]).unwrap();
     }
     machine.once(RemoveProvider { issuer: ISSUER.to_owned() }).unwrap();
 
-    machine.end_unmapped_memberships(None);
-    assert!(names.iter().all(|name| machine.groups_of(name).is_empty()));
+    end_unmapped_memberships(&mut machine, None);
+    assert!(names.iter().all(|name| groups_of(&machine, name).is_empty()));
 }
 
 #[test]
@@ -298,13 +299,13 @@ fn a_user_who_was_bound_after_the_backup_still_pauses_after_a_recovery() {
         machine.once(bind("alice", after)).unwrap();
 
         let mut restored = recovered(backup, &machine);
-        assert!(restored.sign_in("2", "alice", &[]).is_err(), "the list gives no access");
+        assert!(sign_in(&mut restored, "2", "alice", &[]).is_err(), "the list gives no access");
         restored.wait(31 * DAY_MS);
         restored.apply(ExpireCredentials).unwrap();
-        assert_eq!(restored.user_of(&key).is_ok(), after.is_none());
+        assert_eq!(user_of(&restored, &key).is_ok(), after.is_none());
 
         restored.once(bind("alice", Some("2"))).unwrap();
-        assert!(restored.user_of(&key).is_ok());
+        assert!(user_of(&restored, &key).is_ok());
     }
 }
 
@@ -315,7 +316,7 @@ fn a_grant_by_a_temporary_key_is_found_among_its_users_sign_ins() {
     machine.change_rights(ROOT, "all", "");
 
     machine.wait(1000);
-    let signer = machine.sign_in("1", "alice", &[]).unwrap();
+    let signer = sign_in(&mut machine, "1", "alice", &[]).unwrap();
     let caller = Caller::Signed { gateway: "gateway/1".into(), signer };
     let grant = ChangeGrant {
         directory: FileTarget::Inode(InodeId::ROOT),

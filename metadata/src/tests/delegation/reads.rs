@@ -3,17 +3,19 @@
 use super::*;
 use crate::CandidateMode;
 
-impl Machine {
-    /// Returns true if a mount's read must wait for a delegation.
-    fn read_recalls<T>(&self, mount: TestMount, read: impl FnOnce(&Access<'_>) -> T) -> bool {
-        let origin = MountOrigin { user: mount.user.to_owned(), mount: MountId(mount.number) };
-        let view = TrackedView::new(&self.state);
-        let access = Access::of(&view, &Caller::Client(origin.user.clone())).unwrap();
-        read(&access.through_mount(Some(origin.mount)));
+/// Returns true if a mount's read must wait for a delegation.
+fn read_recalls<T>(
+    machine: &Machine,
+    mount: TestMount,
+    read: impl FnOnce(&Access<'_>) -> T,
+) -> bool {
+    let origin = MountOrigin { user: mount.user.to_owned(), mount: MountId(mount.number) };
+    let view = TrackedView::new(&machine.state);
+    let access = Access::of(&view, &Caller::Client(origin.user.clone())).unwrap();
+    read(&access.through_mount(Some(origin.mount)));
 
-        let read_set = view.into_read_set();
-        !delegation_conflicts(&self.state, &read_set, Some(&origin)).unwrap().is_empty()
-    }
+    let read_set = view.into_read_set();
+    !delegation_conflicts(&machine.state, &read_set, Some(&origin)).unwrap().is_empty()
 }
 
 #[test]
@@ -37,7 +39,7 @@ fn a_lookup_recalls_a_delegation_if_deferred_changes_could_alter_it() {
 
         for (target, must_recall) in cases {
             let recalls =
-                |mount| machine.read_recalls(mount, |access| crate::open_entry(access, &target));
+                |mount| read_recalls(&machine, mount, |access| crate::open_entry(access, &target));
             assert_eq!([BOB, ALICE, MALLORY].map(recalls), [must_recall, false, false], "{target}");
         }
     }
@@ -56,18 +58,18 @@ fn listings_usage_and_the_trash_recall_the_delegations_in_their_tree() {
         let usage = ShowUsage { target: by_name(text) };
 
         let recalls = [
-            machine.read_recalls(BOB, |access| crate::list(access, &files).unwrap()),
-            machine.read_recalls(BOB, |access| {
+            read_recalls(&machine, BOB, |access| crate::list(access, &files).unwrap()),
+            read_recalls(&machine, BOB, |access| {
                 crate::list_deleted(access, timestamp(0), &trash).unwrap()
             }),
-            machine.read_recalls(BOB, |access| crate::show_usage(access, &usage).unwrap()),
+            read_recalls(&machine, BOB, |access| crate::show_usage(access, &usage).unwrap()),
         ];
         assert_eq!(recalls, [must_recall; 3], "{text}");
     }
 
     let start = machine.inode("top/d");
     let level = ListLevel { start, prefix: "z\0z".into(), after: None, limit: 100 };
-    assert!(machine.read_recalls(BOB, |access| crate::list_level(access, &level).unwrap()));
+    assert!(read_recalls(&machine, BOB, |access| crate::list_level(access, &level).unwrap()));
 }
 
 #[test]
@@ -79,15 +81,15 @@ fn snapshots_and_locations_recall_no_delegation() {
     let FileInfo { inode, blob, .. } = machine.stat("top/d/f").unwrap();
     let groups = LocateGroups { inode, blob: blob.unwrap(), first: GroupIndex(0), limit: 1 };
     let old_file = by_name("top/.snapshots/s/d/f");
-    assert!(!machine.read_recalls(BOB, |access| crate::locate(access, &groups).unwrap()));
-    assert!(!machine.read_recalls(BOB, |access| crate::stat(access, &old_file).unwrap()));
+    assert!(!read_recalls(&machine, BOB, |access| crate::locate(access, &groups).unwrap()));
+    assert!(!read_recalls(&machine, BOB, |access| crate::stat(access, &old_file).unwrap()));
 
     // A comparison with the live tree does, until the delegation is revoked.
     let diff =
         DiffSnapshots { directory: by_name("top"), from: "s".to_owned(), to: None, after: None };
-    assert!(machine.read_recalls(BOB, |access| crate::diff_snapshots(access, &diff).unwrap()));
+    assert!(read_recalls(&machine, BOB, |access| crate::diff_snapshots(access, &diff).unwrap()));
     machine.apply(RevokeDelegation { id }).unwrap();
-    assert!(!machine.read_recalls(BOB, |access| crate::diff_snapshots(access, &diff).unwrap()));
+    assert!(!read_recalls(&machine, BOB, |access| crate::diff_snapshots(access, &diff).unwrap()));
 }
 
 #[test]
@@ -139,7 +141,7 @@ fn candidates_skip_the_directories_of_other_mounts() {
     ];
 
     for (mount, is_candidate) in [(ALICE, true), (BOB, false)] {
-        let recalls = machine.read_recalls(mount, |access| {
+        let recalls = read_recalls(&machine, mount, |access| {
             let read = crate::read_leased(access, &lookup, CandidateMode::Collect).unwrap();
             for candidates in [read.candidates, crate::describe_items(access, &items).unwrap()] {
                 assert_eq!(

@@ -3,27 +3,25 @@
 use super::*;
 use dfs_core::model::IfNotEmpty;
 
-impl Machine {
-    /// Makes `r` the bucket `pics`, and returns a selection of all its keys.
-    fn serve_target(&mut self) -> KeySelection {
-        self.once(SetBucketLimit { user: SITE.to_owned(), buckets: 1 }).unwrap();
-        self.rename(20, "r", "pics").unwrap();
-        let request = CreateBucket {
-            name: "pics".parse().unwrap(),
-            owner: Some(SITE.to_owned()),
-            adopts: true,
-            has_locking: false,
-            acl: BucketAcl::new(),
-        };
+/// Makes `r` the bucket `pics`, and returns a selection of all its keys.
+fn serve_target(machine: &mut Machine) -> KeySelection {
+    machine.once(SetBucketLimit { user: SITE.to_owned(), buckets: 1 }).unwrap();
+    machine.rename(20, "r", "pics").unwrap();
+    let request = CreateBucket {
+        name: "pics".parse().unwrap(),
+        owner: Some(SITE.to_owned()),
+        adopts: true,
+        has_locking: false,
+        acl: BucketAcl::new(),
+    };
 
-        let bucket = self.once(request).unwrap().directory;
-        KeySelection {
-            bucket,
-            prefix: String::new(),
-            delimiter: String::new(),
-            after: String::new(),
-            limit: 100,
-        }
+    let bucket = machine.once(request).unwrap().directory;
+    KeySelection {
+        bucket,
+        prefix: String::new(),
+        delimiter: String::new(),
+        after: String::new(),
+        limit: 100,
     }
 }
 
@@ -42,7 +40,7 @@ fn files_of(page: KeyPage<ObjectSummary>) -> Vec<String> {
 fn with_versioning(versioning: Versioning) -> (Machine, SessionId, KeySelection) {
     let mut machine = with_target();
     let session = machine.begin(goal(2)).unwrap();
-    let keys = machine.serve_target();
+    let keys = serve_target(&mut machine);
 
     let change = BucketChange::Versioning(versioning);
     machine.once(ChangeBucket { bucket: keys.bucket, change }).unwrap();
@@ -63,7 +61,7 @@ fn with_nested_root() -> Machine {
 fn s3_shows_the_checkpoint_until_the_round_is_complete() {
     let mut machine = with_target();
     let session = machine.begin(goal(2)).unwrap();
-    let keys = machine.serve_target();
+    let keys = serve_target(&mut machine);
     let key = ObjectKey::new(keys.bucket, "d/a").unwrap();
     let open = OpenObject { key, version: None, parts: PartRange::default(), locates: true };
     let list = ListObjects { keys };
@@ -96,7 +94,7 @@ fn no_listing_of_a_bucket_without_versioning_shows_an_open_round() {
             machine.rename(23, "copy", "r/copy").unwrap();
             expected = vec!["before 1", "copy/d/a 30", "later/file 1"];
         }
-        let keys = machine.serve_target();
+        let keys = serve_target(&mut machine);
 
         let objects = crate::list_objects(&machine.access(), &ListObjects { keys: keys.clone() });
         assert_eq!(files_of(objects.unwrap()), expected);
@@ -254,7 +252,7 @@ fn a_setting_that_is_withdrawn_from_a_kept_directory_is_not_offered_to_its_succe
 #[test]
 fn a_bucket_loses_its_grants_when_a_round_reuses_it() {
     let mut machine = with_root("list,read,write");
-    let bucket = machine.serve_target().bucket;
+    let bucket = serve_target(&mut machine).bucket;
     let change = BucketChange::Versioning(Versioning::Enabled);
     machine.once(ChangeBucket { bucket, change }).unwrap();
     machine.grant("pics", user("bob"), "read").unwrap();
@@ -285,7 +283,7 @@ fn a_directory_that_a_round_reuses_keeps_only_the_grants_of_a_policy() {
     let mut machine = with_target();
     machine.grant("r/d", user("bob"), "read").unwrap();
     let session = machine.begin(goal(2)).unwrap();
-    let root = machine.serve_target().bucket;
+    let root = serve_target(&mut machine).bucket;
     open_prefix(&mut machine, root, "d");
 
     let copy = machine.inode("pics/d");
@@ -348,7 +346,7 @@ fn a_directory_moved_to_a_policy_prefix_exposes_no_older_snapshot() {
     machine.grant("r/d", user("bob"), "read").unwrap();
     machine.take_snapshot("r", "monday").unwrap();
     let session = machine.begin(goal(2)).unwrap();
-    let bucket = machine.serve_target().bucket;
+    let bucket = serve_target(&mut machine).bucket;
 
     open_prefix(&mut machine, bucket, "public");
     machine.in_session(session, |machine| machine.rename(21, "pics/d", "pics/public")).unwrap();
@@ -371,7 +369,7 @@ fn a_policy_below_a_moved_directory_exposes_no_older_history() {
         machine.grant("r/d/inner", user("bob"), "read").unwrap();
         machine.take_snapshot("r", "monday").unwrap();
         let session = machine.begin(goal(3)).unwrap();
-        let bucket = machine.serve_target().bucket;
+        let bucket = serve_target(&mut machine).bucket;
 
         if is_policy_first {
             open_prefix(&mut machine, bucket, "site/inner");
@@ -401,7 +399,7 @@ fn a_directory_moved_to_a_policy_prefix_exposes_only_its_later_trash() {
     let mut machine = with_target();
     machine.grant("r/d", user("bob"), "read").unwrap();
     let session = machine.begin(goal(2)).unwrap();
-    let bucket = machine.serve_target().bucket;
+    let bucket = serve_target(&mut machine).bucket;
     open_prefix(&mut machine, bucket, "public");
 
     let deleted_files = machine.in_session(session, |machine| {

@@ -73,35 +73,33 @@ fn old_cluster() -> (Bucket, Option<Signer>) {
     (bucket, bob)
 }
 
-impl Machine {
-    /// Returns the grants of `anonymous`, bob and carol, as listings show them.
-    fn shown_grants(&self) -> Vec<String> {
-        let mut lines = Vec::new();
-        for principal in [anonymous(), user("bob"), user("carol")] {
-            let request = ListGrants { principal, after: None };
-            let mut grants = crate::list_grants(&self.access(), &request).unwrap();
-            grants.sort_by_key(|grant| grant.name.clone());
+/// Returns the grants of `anonymous`, bob and carol, as listings show them.
+fn shown_grants(machine: &Machine) -> Vec<String> {
+    let mut lines = Vec::new();
+    for principal in [anonymous(), user("bob"), user("carol")] {
+        let request = ListGrants { principal, after: None };
+        let mut grants = crate::list_grants(&machine.access(), &request).unwrap();
+        grants.sort_by_key(|grant| grant.name.clone());
 
-            lines.extend(grants.iter().map(|Grant { name, principal, rights, .. }| {
-                format!("{name} {} {rights}", principal.name())
-            }));
-        }
-        lines
+        lines.extend(grants.iter().map(|Grant { name, principal, rights, .. }| {
+            format!("{name} {} {rights}", principal.name())
+        }));
     }
+    lines
+}
 
-    fn narrowings(&self) -> Vec<NarrowedGrant> {
-        level_4::list_narrowings(&self.state, &ListNarrowings::default()).unwrap().grants
-    }
+fn narrowed_grants(machine: &Machine) -> Vec<NarrowedGrant> {
+    level_4::list_narrowings(&machine.state, &ListNarrowings::default()).unwrap().grants
+}
 
-    /// Raises the level, and then narrows the grants as the leader does.
-    fn finalize(&mut self) {
-        self.once(RaiseLevel { level: FormatLevel::RELEASE_0_5 }).unwrap();
-        self.apply(NarrowGrants { grants: self.narrowings() }).unwrap();
+/// Raises the level, and then narrows the grants as the leader does.
+fn finalize(machine: &mut Machine) {
+    machine.once(RaiseLevel { level: FormatLevel::RELEASE_0_5 }).unwrap();
+    machine.apply(NarrowGrants { grants: narrowed_grants(machine) }).unwrap();
 
-        assert_eq!(self.narrowings(), []);
-        self.apply(NarrowGrants { grants: Vec::new() }).unwrap();
-        assert!(level_4::are_grants_narrowed(&self.state).unwrap());
-    }
+    assert_eq!(narrowed_grants(machine), []);
+    machine.apply(NarrowGrants { grants: Vec::new() }).unwrap();
+    assert!(level_4::are_grants_narrowed(&machine.state).unwrap());
 }
 
 #[test]
@@ -111,7 +109,7 @@ fn the_grants_that_shrink_are_listed_beforehand_and_look_the_same_afterwards() {
         let loss = grant.before.without(grant.after);
         format!("{} {} {} {loss}", grant.name, grant.is_missing, grant.principal.name())
     };
-    let mut narrowings = Vec::from_iter(machine.narrowings().iter().map(describe));
+    let mut narrowings = Vec::from_iter(narrowed_grants(&machine).iter().map(describe));
     narrowings.sort();
 
     assert_eq!(
@@ -123,13 +121,13 @@ fn the_grants_that_shrink_are_listed_beforehand_and_look_the_same_afterwards() {
             "pics/web false anonymous read-history",
         ]
     );
-    assert_eq!(machine.shown_grants(), NARROW_GRANTS);
+    assert_eq!(shown_grants(&machine), NARROW_GRANTS);
 
-    let early = machine.apply(NarrowGrants { grants: machine.narrowings() });
+    let early = machine.apply(NarrowGrants { grants: narrowed_grants(&machine) });
     assert!(matches!(early, Err(Refusal::LevelTooLow { .. })), "{early:?}");
 
-    machine.finalize();
-    assert_eq!(machine.shown_grants(), NARROW_GRANTS);
+    finalize(&mut machine);
+    assert_eq!(shown_grants(&machine), NARROW_GRANTS);
 }
 
 #[test]
@@ -162,7 +160,7 @@ fn reads_and_the_leaders_check_follow_the_narrow_rights_before_and_after_the_upg
     assert!(proposal.check(&replica.access()).is_err());
     assert!(replica.once(deletion.clone()).unwrap()[0].is_ok());
 
-    bucket.machine.finalize();
+    finalize(&mut bucket.machine);
     check(&mut bucket);
 
     bucket.machine.signer = bob;
@@ -172,14 +170,14 @@ fn reads_and_the_leaders_check_follow_the_narrow_rights_before_and_after_the_upg
 #[test]
 fn neither_a_new_acl_nor_a_new_directory_widens_a_policy_again() {
     let (mut bucket, _) = old_cluster();
-    bucket.machine.finalize();
+    finalize(&mut bucket.machine);
 
     bucket.change(BucketChange::Acl(BucketAcl::new())).unwrap();
     bucket.machine.remove_directory(903, "pics/web", IfNotEmpty::Fail).unwrap();
     bucket.put("web/page", 1);
     bucket.put("gone/page", 1);
 
-    let grants = bucket.machine.shown_grants();
+    let grants = shown_grants(&bucket.machine);
     for line in [
         "pics bob write-current",
         "pics/gone anonymous read-current",
@@ -194,12 +192,12 @@ fn a_grant_that_changes_meanwhile_is_narrowed_by_the_next_pass() {
     let (Bucket { mut machine, .. }, _) = old_cluster();
     machine.once(RaiseLevel { level: FormatLevel::RELEASE_0_5 }).unwrap();
 
-    let stale = machine.narrowings();
+    let stale = narrowed_grants(&machine);
     machine.once(grant("pics", user("bob"), "list")).unwrap();
     machine.apply(NarrowGrants { grants: stale }).unwrap();
 
-    machine.finalize();
-    assert!(machine.shown_grants().contains(&"pics bob list,write-current".to_owned()));
+    finalize(&mut machine);
+    assert!(shown_grants(&machine).contains(&"pics bob list,write-current".to_owned()));
 }
 
 /// Returns a request as the leader proposes it for a sender of release 0.4.0.
@@ -215,12 +213,12 @@ fn the_requests_of_release_0_4_give_only_what_they_name_after_the_upgrade() {
     let public = grant("pics/open", anonymous(), "list,read");
     assert_eq!(from_old_build(&machine, policy.clone()), policy, "level 4 has only broad rights");
 
-    machine.finalize();
+    finalize(&mut machine);
     assert!(!public.may_be_too_broad(FormatLevel::RELEASE_0_5));
     machine.once(from_old_build(&machine, public)).unwrap();
     machine.once(from_old_build(&machine, policy)).unwrap();
 
-    let mut grants = machine.shown_grants();
+    let mut grants = shown_grants(&machine);
     assert_eq!(grants.remove(1), "pics/gone anonymous read-current");
     assert_eq!(grants, NARROW_GRANTS);
 

@@ -95,7 +95,7 @@ impl Run {
             // Restore a file's bytes from a snapshot, in place.
             (24 | 25, Some(file)) if !self.snapshots.is_empty() => {
                 let snapshot = &self.snapshots[second % self.snapshots.len()];
-                let past_files = machine.list_in(&snapshot.prefix());
+                let past_files = list_in(machine, &snapshot.prefix());
                 if let Some(past) =
                     past_files.iter().find(|past| past.inode.original() == file.inode)
                 {
@@ -108,7 +108,7 @@ impl Run {
                 let Some(snapshot) = self.snapshots.get(first % self.snapshots.len().max(1)) else {
                     return;
                 };
-                let past_files = machine.list_in(&snapshot.prefix());
+                let past_files = list_in(machine, &snapshot.prefix());
                 let source = past_files.get(second % past_files.len().max(1));
                 let copy = source.and_then(|source| {
                     machine.send(copy_of(source, &file_name(second), Expect::Any)).ok()
@@ -215,19 +215,17 @@ impl Run {
     }
 }
 
-impl Machine {
-    /// Lists the files below a prefix, without the directories.
-    fn list_in(&self, prefix: &str) -> Vec<FileInfo> {
-        let page = crate::list(
-            &self.access(),
-            &ListFiles { prefix: prefix.into(), after: None, limit: 99 },
-        )
-        .unwrap();
-        page.entries
-            .into_iter()
-            .filter_map(|entry| if let ListEntry::File(file) = entry { Some(file) } else { None })
-            .collect()
-    }
+/// Lists the files below a prefix, without the directories.
+fn list_in(machine: &Machine, prefix: &str) -> Vec<FileInfo> {
+    let page = crate::list(
+        &machine.access(),
+        &ListFiles { prefix: prefix.into(), after: None, limit: 99 },
+    )
+    .unwrap();
+    page.entries
+        .into_iter()
+        .filter_map(|entry| if let ListEntry::File(file) = entry { Some(file) } else { None })
+        .collect()
 }
 
 proptest! {

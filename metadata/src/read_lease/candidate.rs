@@ -43,7 +43,7 @@ pub struct LeaseCandidate {
     pub name: Option<DirectoryName>,
 }
 
-/// The result of [`Access::read_leased`].
+/// The result of [`read_leased`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeasedResult {
     /// The result of the query, with empty locations.
@@ -69,7 +69,7 @@ pub enum CandidateMode {
 /// The candidates show more than the answer, and so enlarge the read set.
 ///
 /// # Errors
-/// Those of [`Access::find_entry`] and [`Access::list_level`].
+/// Those of [`crate::find_entry`] and [`crate::list_level`].
 pub fn read_leased(
     access: &Access<'_>,
     query: &LeaseQuery,

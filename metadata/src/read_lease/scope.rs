@@ -35,7 +35,7 @@ pub struct DirectoryScope {
 }
 
 impl DirectoryScope {
-    /// Returns what [`Access::find_entry`] says about the directory, or about one of its files.
+    /// Returns what [`crate::find_entry`] says about the directory, or about one of its files.
     pub fn reply(self, mut entry: ListEntry) -> FoundEntry {
         Permit::by_name(self.rights).conceal(&mut entry);
 

@@ -11,7 +11,7 @@ mod set;
 pub mod targets;
 
 use crate::parts::{NodeParts, RoleParts};
-use dfs_actors::metadata::namespace::NamespaceServer;
+use dfs_actors::metadata::namespace::ClusterServer;
 use dfs_actors::storage::heartbeat::HeartbeatMeter;
 use dfs_actors::storage::storage_node::StorageNode;
 use dfs_core::types::id::{NodeName, Role};
@@ -46,13 +46,14 @@ impl NodeParts {
         scan::add(&mut metrics, &self.scans());
 
         match &self.role {
-            RoleParts::Metadata(namespace) => {
-                add_raft_metrics(&mut metrics, &namespace.raft);
-                if namespace.raft.is_leader() {
-                    let namespace = &namespace.without_barriers();
-                    add_cluster_metrics(&mut metrics, namespace).await;
-                    quota::add(&mut metrics, namespace).await;
-                    read_lease::add(&mut metrics, &namespace.raft);
+            RoleParts::Metadata(metadata) => {
+                add_raft_metrics(&mut metrics, &metadata.raft);
+                if metadata.raft.is_leader() {
+                    let leader = metadata.leader(metadata.raft.clone().without_barriers());
+                    let server = &ClusterServer::new(metadata, &leader);
+                    add_cluster_metrics(&mut metrics, server).await;
+                    quota::add(&mut metrics, server).await;
+                    read_lease::add(&mut metrics, &metadata.raft);
                 }
             }
             RoleParts::Storage(heartbeat, _) => {
@@ -178,7 +179,7 @@ impl NodeParts {
     /// Adds the lengths of the node's queues, and the usage of its permit pools.
     fn add_queue_metrics(&self, metrics: &mut MetricSet) {
         let worker_queues = match &self.role {
-            RoleParts::Metadata(namespace) => namespace.raft.queues(),
+            RoleParts::Metadata(metadata) => metadata.raft.queues(),
             RoleParts::Storage(heartbeat, _) => heartbeat.node.store.queues(),
         };
         let queues = self.meter.queues().into_iter().chain(worker_queues);
@@ -385,8 +386,8 @@ fn add_raft_metrics(metrics: &mut MetricSet, raft: &RaftHandle) {
 /// Adds the cluster-wide metrics. Only the leader calls this.
 ///
 /// Adds nothing if the cluster's summary is not available within [`OVERVIEW_WITHIN`].
-async fn add_cluster_metrics(metrics: &mut MetricSet, namespace: &NamespaceServer) {
-    let Ok(cluster) = namespace.overview(Instant::now() + OVERVIEW_WITHIN).await else { return };
+async fn add_cluster_metrics(metrics: &mut MetricSet, server: &ClusterServer<'_>) {
+    let Ok(cluster) = server.overview(Instant::now() + OVERVIEW_WITHIN).await else { return };
 
     let age = cluster.backup_age_ms.map(Duration::from_millis);
     let help = "Time since the latest metadata backup.";

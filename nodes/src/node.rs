@@ -5,13 +5,7 @@ use crate::environment::Environment;
 use crate::parts::{NodeParts, RoleParts};
 use crate::settings::{NodeSettings, RoleSettings};
 use crate::tree;
-use dfs_actors::metadata::event_log::EventLog;
-use dfs_actors::metadata::key_gate::KeyGate;
-use dfs_actors::metadata::namespace::{IdPool, NamespaceServer};
-use dfs_actors::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
-use dfs_actors::metadata::repair_scheduler::RepairHandle;
-use dfs_actors::metadata::revocation_follower::RevocationFollower;
-use dfs_actors::metadata::session_watcher::SessionHandle;
+use dfs_actors::metadata::namespace::MetadataParts;
 use dfs_actors::runtime::listener::Gate;
 use dfs_actors::runtime::meter::Meter;
 use dfs_actors::storage::backup_actor::{BackupArguments, BackupHandle};
@@ -227,8 +221,8 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
     // Spawn this task outside the supervision tree. It belongs to the Raft engine, so an actor's
     // restart must not interrupt it.
     let raft_members = match &parts.role {
-        RoleParts::Metadata(namespace) => Some(
-            scope.spawn_permanent(TaskName::RaftMembers, namespace.raft.clone().watch_members()),
+        RoleParts::Metadata(metadata) => Some(
+            scope.spawn_permanent(TaskName::RaftMembers, metadata.raft.clone().watch_members()),
         ),
         RoleParts::Storage(..) => None,
     };
@@ -296,32 +290,7 @@ impl RoleOpener<'_> {
             OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels };
         let raft = RaftEngine::open(arguments).await?;
 
-        Ok(RoleParts::Metadata(NamespaceServer {
-            scope: world.scope.clone(),
-            revocations: RevocationFollower::new(raft.clone(), endpoint.clone()),
-            keys: KeyGate::new(raft.clone(), endpoint.clone()),
-            raft,
-            endpoint: endpoint.clone(),
-            watcher: WatcherHandle::default(),
-            repair: RepairHandle::default(),
-            sessions: SessionHandle::default(),
-            freed: FreedSpace::default(),
-            backups: BackupNodes::default(),
-            entropy: world.entropy.clone(),
-            ids: IdPool::default(),
-            full_quotas: Default::default(),
-            expiring_keys: Default::default(),
-            open_buckets: Default::default(),
-            setting_edits: Default::default(),
-            writers: Default::default(),
-            ample_space: Default::default(),
-            contacts: Default::default(),
-            gateway_load: Default::default(),
-            mirrors: Default::default(),
-            providers: Default::default(),
-            pausing: Default::default(),
-            events: EventLog::new(world.wall_clock.clone()),
-        }))
+        Ok(RoleParts::Metadata(MetadataParts::new(world, raft, endpoint)))
     }
 
     /// Opens the chunk store, and creates the state that a storage node's actors share.
@@ -468,7 +437,7 @@ impl Node {
         &self,
         cluster: InitialiseCluster,
     ) -> Result<ClusterId, InitialiseError> {
-        let RoleParts::Metadata(namespace) = &self.parts.role else {
+        let RoleParts::Metadata(metadata) = &self.parts.role else {
             return Err(InitialiseError::NotAMember);
         };
 
@@ -476,7 +445,7 @@ impl Node {
         let id = ClusterId(entropy.wide_number());
         let secret = TokenSecret(entropy.bytes());
         let InitialiseCluster { members, settings, wrapping_key } = cluster;
-        namespace.raft.initialise(members, id, settings, secret, wrapping_key).await?;
+        metadata.raft.initialise(members, id, settings, secret, wrapping_key).await?;
         Ok(id)
     }
 
@@ -531,7 +500,7 @@ impl Node {
         endpoint.close().await;
 
         match role {
-            RoleParts::Metadata(namespace) => namespace.raft.shutdown().await,
+            RoleParts::Metadata(metadata) => metadata.raft.shutdown().await,
             RoleParts::Storage(heartbeat, _) => {
                 heartbeat.node.store.close_with(heartbeat.clean_stop()).await
             }

@@ -2,7 +2,7 @@
 
 use crate::environment::Machine;
 use crate::process;
-use dfs_actors::metadata::namespace::NamespaceServer;
+use dfs_actors::metadata::namespace::MetadataParts;
 use dfs_actors::runtime::listener::Gate;
 use dfs_actors::runtime::meter::{Meter, MethodReport};
 use dfs_actors::storage::backup_actor::BackupArguments;
@@ -50,7 +50,7 @@ pub struct NodeParts {
 /// The components that only metadata nodes or only storage nodes have.
 #[allow(clippy::large_enum_variant, reason = "each node has one")]
 pub enum RoleParts {
-    Metadata(NamespaceServer),
+    Metadata(MetadataParts),
     Storage(HeartbeatArguments, BackupArguments),
 }
 
@@ -58,7 +58,7 @@ impl NodeParts {
     /// Returns true if a storage node has registered, or a metadata node knows the leader.
     pub fn is_ready(&self) -> bool {
         match &self.role {
-            RoleParts::Metadata(namespace) => namespace.raft.leadership().leader.is_some(),
+            RoleParts::Metadata(metadata) => metadata.raft.leadership().leader.is_some(),
             RoleParts::Storage(heartbeat, _) => heartbeat.ready.load(Ordering::Relaxed),
         }
     }
@@ -69,7 +69,7 @@ impl NodeParts {
         let requests = self.request_counts();
         let actors = self.actors.actors_and_tasks(&self.world.scope);
         let raft = match &self.role {
-            RoleParts::Metadata(namespace) => Some(&namespace.raft),
+            RoleParts::Metadata(metadata) => Some(&metadata.raft),
             RoleParts::Storage(..) => None,
         };
 
@@ -103,7 +103,7 @@ impl NodeParts {
     /// Returns true if the cluster's settings let other machines read the nodes' metrics.
     pub fn has_remote_metrics(&self) -> bool {
         match &self.role {
-            RoleParts::Metadata(namespace) => namespace.raft.has_remote_metrics(),
+            RoleParts::Metadata(metadata) => metadata.raft.has_remote_metrics(),
             RoleParts::Storage(heartbeat, _) => heartbeat.remote_metrics.load(Ordering::Relaxed),
         }
     }
@@ -118,12 +118,12 @@ impl NodeParts {
     /// Returns the progress of the scans that this node runs.
     pub fn scans(&self) -> Vec<ScanStatus> {
         match &self.role {
-            RoleParts::Metadata(namespace) if namespace.raft.is_leader() => {
-                let mut scans = namespace.repair.scans.all();
-                scans.extend(namespace.raft.scrub_status());
+            RoleParts::Metadata(metadata) if metadata.raft.is_leader() => {
+                let mut scans = metadata.repair.scans.all();
+                scans.extend(metadata.raft.scrub_status());
                 scans
             }
-            RoleParts::Metadata(namespace) => namespace.raft.scrub_status().into_iter().collect(),
+            RoleParts::Metadata(metadata) => metadata.raft.scrub_status().into_iter().collect(),
             RoleParts::Storage(heartbeat, backups) => {
                 heartbeat.scrub.scans().into_iter().chain(backups.handle.scan()).collect()
             }

@@ -7,7 +7,9 @@ use crate::parts::{NodeParts, RoleParts};
 use dfs_actors::metadata::credential_watcher::{CredentialArguments, CredentialWatcher};
 use dfs_actors::metadata::lease_watcher::{LeaseArguments, LeaseWatcher};
 use dfs_actors::metadata::lifecycle_actor::{LifecycleActor, LifecycleArguments};
-use dfs_actors::metadata::namespace::{self, NamespaceActor, NamespaceMessage, NamespaceServer};
+use dfs_actors::metadata::namespace::{
+    self, MetadataParts, NamespaceActor, NamespaceArguments, NamespaceMessage,
+};
 use dfs_actors::metadata::node_watcher::inventory_turns::InventoryTurns;
 use dfs_actors::metadata::node_watcher::{self, NodeWatcher, WatcherArguments};
 use dfs_actors::metadata::raft_actor::{self, RaftActor, RaftArguments, RaftMessage};
@@ -35,8 +37,8 @@ use std::sync::Arc;
 pub fn of(parts: &Arc<NodeParts>) -> Tree {
     let intensity = Intensity::DEFAULT;
     let mut tree = match &parts.role {
-        RoleParts::Metadata(namespace) => {
-            let children = metadata_actors(parts, namespace);
+        RoleParts::Metadata(metadata) => {
+            let children = metadata_actors(parts, metadata);
             Tree { name: "metadata", strategy: Strategy::RestForOne, intensity, children }
         }
         RoleParts::Storage(heartbeat, backups) => {
@@ -66,12 +68,12 @@ pub fn of(parts: &Arc<NodeParts>) -> Tree {
 /// 10. `CredentialWatcher`: removes and pauses credentials in time; no other actor needs it;
 /// 11. `RenewalActor`, if the cluster signs certificates;
 /// 12. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
-fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
+fn metadata_actors(parts: &Arc<NodeParts>, metadata: &MetadataParts) -> Vec<Child> {
     let raft_slot = ActorSlot::<RaftMessage>::new();
     let namespace_slot = ActorSlot::<NamespaceMessage>::new();
     let routes = {
         let raft = raft_slot.clone();
-        let watcher = namespace.watcher.0.clone();
+        let watcher = metadata.watcher.0.clone();
         let namespace = namespace_slot.clone();
         move || {
             vec![
@@ -83,20 +85,20 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
     };
 
     // A silent holder of read leases must not delay the actors that keep the cluster healthy.
-    let upkeep = &namespace.without_barriers();
+    let upkeep = &metadata.without_barriers();
 
     vec![
         child("RaftActor", &raft_slot, upkeep, |shared, scope| {
-            let NamespaceServer { raft, endpoint, revocations, keys, .. } = shared;
+            let MetadataParts { raft, endpoint, revocations, keys, .. } = shared;
             (RaftActor, RaftArguments { scope, raft, endpoint, revocations, keys })
         }),
-        child("RepairScheduler", &namespace.repair.slot, upkeep, |shared, scope| {
+        child("RepairScheduler", &metadata.repair.slot, upkeep, |shared, scope| {
             let scans = scan_store(&shared);
-            let NamespaceServer { raft, repair: handle, events, .. } = shared;
+            let MetadataParts { raft, repair: handle, events, .. } = shared;
             (RepairScheduler, RepairArguments { scope, raft, handle, events, scans })
         }),
-        child("NodeWatcher", &namespace.watcher.0, upkeep, |shared, scope| {
-            let NamespaceServer {
+        child("NodeWatcher", &metadata.watcher.0, upkeep, |shared, scope| {
+            let MetadataParts {
                 watcher: handle,
                 raft,
                 repair,
@@ -125,33 +127,33 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
             };
             (NodeWatcher, arguments)
         }),
-        child("SessionWatcher", &namespace.sessions.slot, upkeep, |shared, scope| {
-            let NamespaceServer { raft, sessions: handle, events, .. } = shared;
+        child("SessionWatcher", &metadata.sessions.slot, upkeep, |shared, scope| {
+            let MetadataParts { raft, sessions: handle, events, .. } = shared;
             (SessionWatcher, SessionArguments { scope, raft, handle, events })
         }),
-        child("NamespaceActor", &namespace_slot, namespace, |shared, scope| {
-            (NamespaceActor, NamespaceServer { scope, ..shared })
+        child("NamespaceActor", &namespace_slot, metadata, |shared, scope| {
+            (NamespaceActor, NamespaceArguments { scope, node: Arc::new(shared) })
         }),
         listener(parts, routes),
         child("LeaseWatcher", &ActorSlot::new(), upkeep, |shared, scope| {
             (LeaseWatcher, LeaseArguments { scope, raft: shared.raft, events: shared.events })
         }),
-        child("LifecycleActor", &ActorSlot::new(), namespace, |shared, scope| {
+        child("LifecycleActor", &ActorSlot::new(), metadata, |shared, scope| {
             let scans = scan_store(&shared);
             (LifecycleActor, LifecycleArguments { scope, raft: shared.raft, scans })
         }),
-        child("SnapshotScheduler", &ActorSlot::new(), namespace, |shared, scope| {
+        child("SnapshotScheduler", &ActorSlot::new(), metadata, |shared, scope| {
             (SnapshotScheduler, ScheduleArguments { scope, raft: shared.raft })
         }),
-        child("CredentialWatcher", &ActorSlot::new(), namespace, |shared, scope| {
-            let NamespaceServer { raft, pausing, entropy, .. } = shared;
+        child("CredentialWatcher", &ActorSlot::new(), metadata, |shared, scope| {
+            let MetadataParts { raft, pausing, entropy, .. } = shared;
             (CredentialWatcher, CredentialArguments { scope, raft, pausing, entropy })
         }),
     ]
 }
 
 /// Returns the store for the positions of the leader's scans.
-fn scan_store(shared: &NamespaceServer) -> ScanStore {
+fn scan_store(shared: &MetadataParts) -> ScanStore {
     ScanStore {
         raft: shared.raft.clone().without_barriers(),
         wall_clock: shared.endpoint.world().wall_clock.clone(),
@@ -248,8 +250,8 @@ fn listener(
 
 /// Defines the actor that renews the node's certificate, if the cluster signs certificates.
 fn renewal(parts: &NodeParts) -> Option<Child> {
-    let raft = if let RoleParts::Metadata(namespace) = &parts.role {
-        Some(namespace.raft.clone())
+    let raft = if let RoleParts::Metadata(metadata) = &parts.role {
+        Some(metadata.raft.clone())
     } else {
         None
     };
@@ -277,7 +279,7 @@ fn metrics(parts: &Arc<NodeParts>) -> Option<Child> {
     }
 
     let targets = match &parts.role {
-        RoleParts::Metadata(namespace) => Some(crate::metrics::targets::of(namespace.clone())),
+        RoleParts::Metadata(metadata) => Some(crate::metrics::targets::of(metadata.clone())),
         RoleParts::Storage(..) => None,
     };
     let render: RenderMetrics = Arc::new(move || {

@@ -13,51 +13,26 @@
 //! Before a read, the leader confirms with a majority that it still leads (read index, section 6.4
 //! of Ongaro's dissertation on Raft). This makes reads linearizable. The leader also chooses the
 //! storage nodes for new chunks, because only the leader knows which nodes are healthy.
+//!
+//! This file admits a request, and `dispatch` passes it to a server: `files`, `identity`, `cluster`
+//! or `mirror`. The servers exist for one request. Each borrows the parts of the node that it
+//! needs, and reads and proposes through the request's [`LeaderHandle`].
 
-mod access;
-mod access_key;
-mod backup;
-mod batch;
-mod cluster_space;
-mod commit;
+mod cluster;
 mod dispatch;
+mod files;
 mod forward;
-mod gateway;
-mod host;
-mod joining;
-mod location;
+mod identity;
+mod leader;
 mod mirror;
-mod object;
-mod operation;
-mod overview;
-mod problem;
-mod read_lease;
-mod read_permit;
-mod reference;
-mod revocation;
-mod service;
-mod session;
-mod setting_edit;
-mod sign_on;
-mod small_file;
-mod snapshot;
-mod survival;
-mod upgrade;
-mod upload;
-mod usage;
-mod writer;
+mod parts;
+mod survey;
 
-pub use problem::QuotaScanCache;
-pub use small_file::IdPool;
+pub use cluster::ClusterServer;
+pub use leader::LeaderHandle;
+pub use parts::MetadataParts;
 
-use crate::metadata::credential_watcher::PausingUsers;
-use crate::metadata::event_log::EventLog;
-use crate::metadata::key_gate::{KeyCheckOutcome, KeyGate, Sender, UnlistedKey};
-use crate::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
-use crate::metadata::provider::Providers;
-use crate::metadata::repair_scheduler::RepairHandle;
-use crate::metadata::revocation_follower::RevocationFollower;
-use crate::metadata::session_watcher::SessionHandle;
+use crate::metadata::key_gate::{GateOutcome, Sender, UnlistedPublicKey};
 use crate::runtime::listener::{AdmittedRequest, RequestPermits, Route, caller_of};
 use dfs_core::limit::{
     FORWARDED_RENEWALS_MAX, LEASE_RENEWALS_MAX, METADATA_REQUESTS_MAX,
@@ -78,11 +53,19 @@ use dfs_engine::audit;
 use dfs_engine::raft::{RaftHandle, RequestContext};
 use dfs_metadata::MountOrigin;
 use dfs_supervision::slot::ActorSlot;
-use dfs_transport::endpoint::{Endpoint, InboundRequest};
-use dfs_transport::world::{Entropy, Scope};
+use dfs_transport::encoded::EncodedMessage;
+use dfs_transport::endpoint::InboundRequest;
+use dfs_transport::world::Scope;
+use files::FileServer;
+use futures_util::future::BoxFuture;
+use identity::IdentityServer;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::timeout_at;
+
+/// How long a scan is cached for each row that it read, which bounds its load.
+const SCAN_KEPT_PER_ROW: Duration = Duration::from_millis(2);
 
 /// The requests that are served even if the metadata is outdated, so operators can diagnose it.
 const DIAGNOSTIC_METHODS: [u8; 7] = [
@@ -158,71 +141,24 @@ pub fn route(slot: &ActorSlot<NamespaceMessage>) -> Route {
 /// The actor that serves requests about files, directories and the cluster.
 pub struct NamespaceActor;
 
-/// The request handlers of the [`NamespaceActor`].
-///
-/// It holds handles to the other parts of the node. Each request gets its own clone.
-#[derive(Clone)]
-pub struct NamespaceServer {
+/// The arguments for starting a [`NamespaceActor`].
+pub struct NamespaceArguments {
     /// Runs the tasks that serve the requests.
     pub scope: Scope,
-    /// The Raft engine, which stores the metadata.
-    pub raft: RaftHandle,
-    /// The network endpoint of this node, for requests that are forwarded to the leader.
-    pub endpoint: Endpoint,
-    /// Tracks which storage nodes are healthy and can store new chunks.
-    pub watcher: WatcherHandle,
-    /// Reports the progress of repair.
-    pub repair: RepairHandle,
-    /// Tracks which sessions are alive.
-    pub sessions: SessionHandle,
-    /// Tracks the progress of freeing the space of deleted files.
-    pub freed: FreedSpace,
-    /// Decides which storage nodes may fetch backups.
-    pub backups: BackupNodes,
-    /// Checks senders against the revocation list.
-    pub revocations: RevocationFollower,
-    /// Checks that the cluster accepts a sender's key.
-    pub keys: KeyGate,
-    /// The source of random numbers for the choice of storage nodes.
-    pub entropy: Entropy,
-    /// Blob numbers for small files.
-    pub ids: IdPool,
-    /// The cached result of the last scan for nearly full quotas.
-    pub full_quotas: QuotaScanCache,
-    /// Whether the storage nodes recently had enough free space for delegations.
-    pub ample_space: batch::AmpleSpaceCache,
-    /// The latest report from each host's service.
-    pub contacts: host::HostContacts,
-    /// The shares of S3 users, and the reports of overloaded gateways.
-    pub gateway_load: Arc<gateway::GatewayLoad>,
-    /// The latest report from each process that runs a mirror.
-    pub mirrors: mirror::MirrorReports,
-    /// Tracks who writes to the sources of mirrors.
-    pub writers: writer::SharedWriters,
-    /// The cached result of the last scan for keys that expire.
-    pub expiring_keys: problem::KeyScanCache,
-    /// The cached result of the last search for buckets whose mode admits everybody.
-    pub open_buckets: problem::BucketScanCache,
-    /// Admits one edit of a setting at a time, while the cluster is at format level 4.
-    pub setting_edits: Arc<tokio::sync::Mutex<()>>,
-    /// The keys of the identity providers.
-    pub providers: Providers,
-    /// The users who pause soon unless they sign in.
-    pub pausing: PausingUsers,
-    /// Records decisions for operators.
-    pub events: EventLog,
+    /// The parts that the servers borrow.
+    pub node: Arc<MetadataParts>,
 }
 
 impl Actor for NamespaceActor {
     type Msg = NamespaceMessage;
-    type State = NamespaceServer;
-    type Arguments = NamespaceServer;
+    type State = NamespaceArguments;
+    type Arguments = NamespaceArguments;
 
     async fn pre_start(
         &self,
         _: ActorRef<NamespaceMessage>,
-        arguments: NamespaceServer,
-    ) -> Result<NamespaceServer, ActorProcessingErr> {
+        arguments: NamespaceArguments,
+    ) -> Result<NamespaceArguments, ActorProcessingErr> {
         Ok(arguments)
     }
 
@@ -230,7 +166,7 @@ impl Actor for NamespaceActor {
         &self,
         _: ActorRef<NamespaceMessage>,
         message: NamespaceMessage,
-        state: &mut NamespaceServer,
+        state: &mut NamespaceArguments,
     ) -> Result<(), ActorProcessingErr> {
         let NamespaceMessage::Serve(admitted) = message;
         state.spawn(admitted);
@@ -238,22 +174,17 @@ impl Actor for NamespaceActor {
     }
 }
 
-impl NamespaceServer {
-    /// Returns a server that does not wait for the holders of read leases.
-    ///
-    /// See [`RaftHandle::without_barriers`].
-    #[must_use]
-    pub fn without_barriers(&self) -> NamespaceServer {
-        NamespaceServer { raft: self.raft.clone().without_barriers(), ..self.clone() }
-    }
-
+impl NamespaceArguments {
     /// Serves a request in a new task, so that it does not block the actor.
     fn spawn(&self, admitted: AdmittedRequest) {
         let permits = admitted.permits();
         let raft = self.raft_for(admitted.inbound(), &permits);
-        let server = NamespaceServer { raft, ..self.clone() };
+        let leader = self.node.leader(raft);
+        let node = self.node.clone();
 
-        admitted.serve(&self.scope, |inbound| async move { server.serve(inbound, &permits).await });
+        admitted.serve(&self.scope, |inbound| async move {
+            NamespaceServer::new(&node, &leader).serve(inbound, &permits).await
+        });
     }
 
     /// Returns a handle that waits for those holders who could contradict a request's reply.
@@ -266,7 +197,7 @@ impl NamespaceServer {
         let admission = Arc::<RequestPermits>::downgrade(permits);
         let exchange = inbound.exchange.probe();
         let request = RequestContext { mount, seen: inbound.seen, exchange, admission };
-        let raft = self.raft.clone().for_request(request);
+        let raft = self.node.raft.clone().for_request(request);
 
         match inbound.method {
             // The reply describes the announced files, whatever the enclosed request is.
@@ -276,11 +207,35 @@ impl NamespaceServer {
             _ => raft,
         }
     }
+}
+
+/// A future that produces the encoded reply to one request.
+type PendingReply<'a> = BoxFuture<'a, Result<EncodedMessage, Refusal>>;
+
+/// Admits one request, and passes it to the server for its subject.
+struct NamespaceServer<'r> {
+    node: &'r MetadataParts,
+    leader: &'r LeaderHandle,
+    files: FileServer<'r>,
+    identity: IdentityServer<'r>,
+    cluster: ClusterServer<'r>,
+}
+
+impl<'r> NamespaceServer<'r> {
+    fn new(node: &'r MetadataParts, leader: &'r LeaderHandle) -> Self {
+        NamespaceServer {
+            node,
+            leader,
+            files: FileServer::new(node, leader),
+            identity: IdentityServer::new(node, leader),
+            cluster: ClusterServer::new(node, leader),
+        }
+    }
 
     /// Checks the sender of a request, runs the request's handler, and sends the reply.
     async fn serve(&self, mut inbound: InboundRequest, permits: &RequestPermits) {
         let caller = caller_of(&inbound);
-        let raft = &self.raft;
+        let raft = &self.leader.raft;
         let client = &caller;
         // For the audit log, look up the user who owns the request's access key.
         if audit::is_enabled() {
@@ -299,17 +254,19 @@ impl NamespaceServer {
                 raft.settle().await?;
             }
 
-            self.revocations.check(&inbound.peer, inbound.key).await?;
+            self.node.revocations.check(&inbound.peer, inbound.key).await?;
             // The leader checks a forwarded request when it arrives there.
-            let unlisted = if is_diagnostic { UnlistedKey::Accept } else { UnlistedKey::Refuse };
+            let unlisted =
+                if is_diagnostic { UnlistedPublicKey::Accept } else { UnlistedPublicKey::Refuse };
             let key_check = match inbound.method {
-                ForwardRequest::METHOD => KeyCheckOutcome::Unchecked,
-                _ => self.keys.check(&sender, unlisted).await?,
+                ForwardRequest::METHOD => GateOutcome::Unchecked,
+                _ => self.node.keys.check(&sender, unlisted).await?,
             };
-            self.check_observer(inbound.method, client).await?;
-            self.check_mirror_key(inbound.method, client).await?;
+            self.identity.check_observer(inbound.method, client).await?;
+            self.identity.check_mirror_key(inbound.method, client).await?;
             // Diagnostic requests do not use a signer's rights, and must work without a leader.
-            let s3_user = if is_diagnostic { None } else { self.authenticate(client).await? };
+            let s3_user =
+                if is_diagnostic { None } else { self.identity.authenticate(client).await? };
             Ok((key_check, s3_user))
         };
 
@@ -317,14 +274,15 @@ impl NamespaceServer {
             Ok(result) => result,
             Err(refusal) => return refuse(inbound, refusal).await,
         };
-        self.pausing.note_request(s3_user.as_deref().unwrap_or(caller.name()));
+        self.node.pausing.note_request(s3_user.as_deref().unwrap_or(caller.name()));
         let client = &match key_check {
-            KeyCheckOutcome::Listed => caller.without_proof().with_key(inbound.key),
-            KeyCheckOutcome::Unchecked => caller.without_proof(),
+            GateOutcome::Listed => caller.without_proof().with_key(inbound.key),
+            GateOutcome::Unchecked => caller.without_proof(),
         };
 
         // Wait for the S3 user's share first, so that the wait counts towards a change's age.
-        let acquisition = self.take_user_permits(client, s3_user.as_deref(), inbound.method);
+        let acquisition =
+            self.identity.take_user_permits(client, s3_user.as_deref(), inbound.method);
         let acquisition = timeout_at(inbound.deadline, acquisition);
         match inbound.exchange.keep_alive_while(acquisition).await {
             Ok(Ok(user_permits)) => permits.add(user_permits),

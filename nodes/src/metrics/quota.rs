@@ -2,7 +2,7 @@
 
 use super::OVERVIEW_WITHIN;
 use super::set::MetricSet;
-use dfs_actors::metadata::namespace::NamespaceServer;
+use dfs_actors::metadata::namespace::ClusterServer;
 use dfs_core::wire::metadata::QuotaInfo;
 use prometheus_client::metrics::MetricType::Gauge;
 use std::collections::BTreeMap;
@@ -53,12 +53,12 @@ const METRICS: [QuotaMetric; 6] = [
 ];
 
 /// Adds the metrics of quotas, unless the leader cannot read them within [`OVERVIEW_WITHIN`].
-pub async fn add(metrics: &mut MetricSet, namespace: &NamespaceServer) {
+pub async fn add(metrics: &mut MetricSet, server: &ClusterServer<'_>) {
     let mut fullest_quotas = BTreeMap::new();
     let mut quota_count = 0_u64;
     let mut nearly_full_count = 0_u64;
 
-    let scan = namespace.for_each_quota(|info| {
+    let scan = server.for_each_quota(|info| {
         quota_count += 1;
         nearly_full_count += u64::from(info.is_nearly_full());
 

@@ -1,7 +1,8 @@
 //! The list of all nodes for Prometheus: <https://prometheus.io/docs/prometheus/latest/http_sd/>.
 
-use dfs_actors::metadata::namespace::NamespaceServer;
+use dfs_actors::metadata::namespace::MetadataParts;
 use dfs_actors::runtime::metrics_endpoint::RenderTargets;
+use dfs_client::advice;
 use dfs_core::model::{DescribedNodes, HostedNode};
 use dfs_core::types::id::Role;
 use serde_json::{Value, json};
@@ -9,14 +10,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 const NO_REPORTS: &str = "no targets: no host has reported its nodes yet\n";
-const NO_REMOTE_METRICS: &str = "no targets: the nodes serve metrics only on loopback; run \
-                                 `dfs-cli settings set remote_metrics=1`\n";
 
 /// Returns a function that lists the scrape targets that this metadata node knows.
-pub fn of(namespace: NamespaceServer) -> RenderTargets {
+pub fn of(metadata: MetadataParts) -> RenderTargets {
     Arc::new(move || {
-        let storage_nodes = namespace.raft.storage_nodes();
-        render_json(storage_nodes.described(), namespace.raft.has_remote_metrics())
+        let storage_nodes = metadata.raft.storage_nodes();
+        render_json(storage_nodes.described(), metadata.raft.has_remote_metrics())
     })
 }
 
@@ -36,9 +35,9 @@ fn scrape_address(node: &HostedNode, has_remote_metrics: bool) -> Option<SocketA
 /// Renders the targets in the JSON format of Prometheus' service discovery.
 ///
 /// If there are none, returns an explanation for the operator.
-fn render_json(nodes: &DescribedNodes, has_remote_metrics: bool) -> Result<String, &'static str> {
+fn render_json(nodes: &DescribedNodes, has_remote_metrics: bool) -> Result<String, String> {
     if nodes.0.is_empty() {
-        return Err(NO_REPORTS);
+        return Err(NO_REPORTS.to_owned());
     }
 
     let mut targets = Vec::new();
@@ -54,7 +53,11 @@ fn render_json(nodes: &DescribedNodes, has_remote_metrics: bool) -> Result<Strin
         targets.push(json!({ "targets": [address.to_string()], "labels": labels }));
     }
 
-    if targets.is_empty() { Err(NO_REMOTE_METRICS) } else { Ok(Value::Array(targets).to_string()) }
+    if targets.is_empty() {
+        let advice = advice!("run {}", "settings set remote_metrics=1");
+        return Err(format!("no targets: the nodes serve metrics only on loopback; {advice}\n"));
+    }
+    Ok(Value::Array(targets).to_string())
 }
 
 #[cfg(test)]
@@ -74,7 +77,7 @@ mod tests {
         let host = HostDescription { nodes, ..HostDescription::default() };
         let nodes = DescribedNodes::new([("oak".to_owned(), host)]);
 
-        assert_eq!(render_json(&nodes, false), Err(NO_REMOTE_METRICS));
+        assert!(render_json(&nodes, false).unwrap_err().contains("only on loopback"));
         let json = render_json(&nodes, true).unwrap();
         assert!(json.contains("10.0.0.1:7002") && !json.contains("gateway"), "{json}");
     }

@@ -1,20 +1,15 @@
 //! Maps each request to its handler. A missing handler is a compile error.
 
-use super::NamespaceServer;
-use super::joining::Sender;
+use super::identity::Sender;
+use super::{NamespaceServer, PendingReply};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::time::Timestamp;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::NAMESPACE;
 use dfs_metadata::{self as meta, Caller};
-use dfs_transport::encoded::EncodedMessage;
 use dfs_transport::endpoint::InboundRequest;
-use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
+use futures_util::future::{FutureExt, TryFutureExt};
 use std::future::ready;
-
-/// A future that produces the encoded reply to one request.
-pub(super) type PendingReply<'a> = BoxFuture<'a, Result<EncodedMessage, Refusal>>;
 
 /// Chooses the arm for the type of `$inbound`. In each arm, `$request` is the decoded request.
 macro_rules! dispatch {
@@ -46,19 +41,19 @@ where
     })))
 }
 
-impl NamespaceServer {
+impl NamespaceServer<'_> {
     /// Decodes a request from `client`, and returns the future that serves it.
     pub(super) fn start_reply<'a>(
         &'a self,
         inbound: &mut InboundRequest,
         client: &'a Caller,
     ) -> Result<PendingReply<'a>, Refusal> {
-        self.repair.count_client_request();
+        self.node.repair.count_client_request();
         let reply = self.start_handler(inbound, client)?;
         let Some(envelope) = inbound.envelope.take() else { return Ok(reply) };
 
         let encoder = inbound.exchange.encoder();
-        let holder_reply = self.serve_holder(*envelope, reply, client);
+        let holder_reply = self.files.serve_holder(*envelope, reply, client);
         Ok(Box::pin(holder_reply.map(move |reply| encoder.encode(&reply?))))
     }
 
@@ -68,39 +63,37 @@ impl NamespaceServer {
         inbound: &InboundRequest,
         client: &'a Caller,
     ) -> Result<PendingReply<'a>, Refusal> {
-        let raft = &self.raft;
+        let NamespaceServer { node, leader, files, identity, cluster } = self;
+        let raft = &leader.raft;
         let deadline = inbound.deadline;
         let level = inbound.build.levels.newest;
         let sender = Sender { role: inbound.peer.role, key: inbound.key };
 
         dispatch! { inbound as request:
             // Files and directories.
-            CreateBlob => self.create(request, client, deadline),
+            CreateBlob => files.create(request, client, deadline),
             CheckUpload => {
                 let caller = client.clone();
-                self.read_on_leader(move |view| meta::Access::of(view, &caller)?.check_upload(&request))
+                leader.read_on_leader(move |view| meta::check_upload(&meta::Access::of(view, &caller)?, &request))
             },
-            AllocateGroup => self.allocate(request, client, deadline),
-            Once<Commit> => self.commit(request, client, deadline),
-            PrepareBlob => self.prepare(request, client, deadline),
-            ResumeUpload => self.resume(request, client),
-            LocateUpload => self.locate_upload(request, client),
-            Once<MapUpload> => async move {
-                self.check_space_for(request.key).await?;
-                raft.write_for(client, request).await
-            },
+            AllocateGroup => files.allocate(request, client, deadline),
+            Once<Commit> => files.commit(request, client, deadline),
+            PrepareBlob => files.prepare(request, client, deadline),
+            ResumeUpload => files.resume(request, client),
+            LocateUpload => files.locate_upload(request, client),
+            Once<MapUpload> => leader.write_if_space(request, client),
             AbortUpload => raft.write_for(client, request),
-            LocateBlobs => self.locate_blobs(request, client),
-            LocateGroups => self.locate(request, client),
-            PermitRead => self.permit_read(request, client),
-            OpenEntry => self.open(client, move |access| access.open_entry(&request.target)),
-            StatFile => self.look_up(client, move |access| access.stat(&request.target)),
-            FindEntry => self.look_up(client, move |access| access.find_entry(&request.target)),
-            ListFiles => self.read(client, move |access| access.list(&request)),
-            ListLevel => self.read(client, move |access| access.list_level(&request)),
-            ListUploads => self.read(client, move |access| access.list_uploads(&request)),
-            ListExtents => self.list_extents(request, client),
-            ListDeleted => self.list_deleted(request, client),
+            LocateBlobs => files.locate_blobs(request, client),
+            LocateGroups => files.locate(request, client),
+            PermitRead => files.permit_read(request, client),
+            OpenEntry => files.open(client, move |access| meta::open_entry(access, &request.target)),
+            StatFile => leader.look_up(client, move |access| meta::stat(access, &request.target)),
+            FindEntry => leader.look_up(client, move |access| meta::find_entry(access, &request.target)),
+            ListFiles => leader.read(client, move |access| meta::list(access, &request)),
+            ListLevel => leader.read(client, move |access| meta::list_level(access, &request)),
+            ListUploads => leader.read(client, move |access| meta::list_uploads(access, &request)),
+            ListExtents => files.list_extents(request, client),
+            ListDeleted => files.list_deleted(request, client),
             Once<DeleteFile> => raft.write_for(client, request),
             Once<DeleteFiles> => raft.write_for(client, request),
             Once<MoveName> => raft.write_for(client, request),
@@ -115,122 +108,116 @@ impl NamespaceServer {
 
             // Snapshots.
             PrepareSnapshots => raft.write_for(client, request),
-            Once<CreateSnapshot> => async move {
-                self.check_space_for(request.key).await?;
-                raft.write_for(client, request).await
-            },
+            Once<CreateSnapshot> => leader.write_if_space(request, client),
             Once<ChangeSnapshot> => async move {
                 // Start the cleanup now: snapshot comparisons wait until a deleted snapshot's rows
                 // are gone.
-                raft.write_for(client, request).await.inspect(|()| self.freed.wake())
+                raft.write_for(client, request).await.inspect(|()| node.freed.wake())
             },
             Once<SetSnapshotSchedule> => raft.write_for(client, request),
-            ListRoots => self.read(client, move |access| access.list_roots(&request)),
-            ListSnapshots => self.read(client, move |access| access.list_snapshots(&request)),
-            DiffSnapshots => self.read(client, move |access| access.diff_snapshots(&request)),
-            OpenInSnapshot => self.open_in_snapshot(request, client),
-            ListInSnapshot => self.list_in_snapshot(request, client),
+            ListRoots => leader.read(client, move |access| meta::list_roots(access, &request)),
+            ListSnapshots => leader.read(client, move |access| meta::list_snapshots(access, &request)),
+            DiffSnapshots => leader.read(client, move |access| meta::diff_snapshots(access, &request)),
+            OpenInSnapshot => files.open_in_snapshot(request, client),
+            ListInSnapshot => files.list_in_snapshot(request, client),
 
             // Mirrors.
-            ReportWrites => self.report_writes(request, client),
-            ListWriters => self.list_writers(request, client),
-            Once<ChangeMirror> => self.change_mirror(request, client),
-            ShowMirror => self.show_mirror(request, client),
-            ReportMirror => self.report_mirror(request, client),
+            ReportWrites => cluster.mirrors.report_writes(request, client),
+            ListWriters => cluster.mirrors.list_writers(request, client),
+            Once<ChangeMirror> => cluster.mirrors.change_mirror(request, client),
+            ShowMirror => cluster.mirrors.show_mirror(request, client),
+            ReportMirror => cluster.mirrors.report_mirror(request, client),
             Once<RecordMirrorCopy> => raft.write_for(client, request),
-            Once<TakeMirrorSnapshot> => async move {
-                self.check_space_for(request.key).await?;
-                raft.write_for(client, request).await
-            },
-            Once<AdvanceMirror> => async move { raft.write_for(client, request).await.inspect(|()| self.freed.wake()) },
+            Once<TakeMirrorSnapshot> => leader.write_if_space(request, client),
+            Once<AdvanceMirror> => async move { raft.write_for(client, request).await.inspect(|()| node.freed.wake()) },
             Once<SetMirroredFacts> => raft.write_for(client, request),
-            DescribeSetup => self.read(client, move |access| access.describe_setup(&request)),
-            ShowRecordedSetup => self.read(client, move |access| access.show_recorded_setup(request)),
+            DescribeSetup => leader.read(client, move |access| meta::describe_setup(access, &request)),
+            ShowRecordedSetup => leader.read(client, move |access| meta::show_recorded_setup(access, request)),
             Once<RecordSetup> => raft.write_for(client, request),
             Once<RecordPrepared> => raft.write_for(client, request),
-            TraceInode => self.read(client, move |access| access.trace_inode(request)),
+            TraceInode => leader.read(client, move |access| meta::trace_inode(access, request)),
             Once<RecordOriginals> => raft.write_for(client, request),
-            ListMarkedCopies => self.read(client, move |access| access.list_marked_copies(request)),
-            ListDeletedSettings => self.read(client, move |access| access.list_deleted_settings(&request)),
+            ListMarkedCopies => leader.read(client, move |access| meta::list_marked_copies(access, request)),
+            ListDeletedSettings => leader.read(client, move |access| meta::list_deleted_settings(access, &request)),
 
             // Sessions and locks.
             Once<OpenSession> => raft.write_for(client, request),
-            RenewSession => self.renew(request, client),
-            ResumeSession => self.resume_session(request, client),
-            EndSession => self.end_session(request.session, client),
-            CacheClaim => self.cache_claim(request, client),
+            RenewSession => files.renew(request, client),
+            ResumeSession => files.resume_session(request, client),
+            EndSession => files.end_session(request.session, client),
+            CacheClaim => files.cache_claim(request, client),
             DropUnusedClaims => raft.write_for(client, request),
-            SetClaim => self.set_claim(request, client),
-            FindConflict => self.find_conflict(request, client),
-            FindUnlinked => self.read(client, move |access| access.find_unlinked(&request)),
-            FindUnchanged => self.read(client, move |access| access.find_unchanged(&request)),
-            ListSessions => self.read(client, move |access| access.list_sessions(&request)),
-            ListClaims => self.read(client, move |access| access.list_claims(&request)),
+            SetClaim => files.set_claim(request, client),
+            FindConflict => files.find_conflict(request, client),
+            FindUnlinked => leader.read(client, move |access| meta::find_unlinked(access, &request)),
+            FindUnchanged => leader.read(client, move |access| meta::find_unchanged(access, &request)),
+            ListSessions => leader.read(client, move |access| meta::list_sessions(access, &request)),
+            ListClaims => leader.read(client, move |access| meta::list_claims(access, &request)),
 
             // Read leases.
-            StartLeases => self.start_leases(request, client),
-            RenewLeases => self.renew_leases(request, client),
-            EndLeases => self.end_leases(request, client),
-            ReadLeased => self.read_leased(request, client),
+            StartLeases => files.start_leases(request, client),
+            RenewLeases => files.renew_leases(request, client),
+            EndLeases => files.end_leases(request, client),
+            ReadLeased => files.read_leased(request, client),
 
             // Delegations.
-            ChangeBatch => self.apply_batch(request, client, deadline).map_ok(move |result| result.for_level(level)),
-            ListDelegations => self.read(client, move |access| access.list_delegations(&request)),
+            ChangeBatch => files.apply_batch(request, client, deadline).map_ok(move |result| result.for_level(level)),
+            ListDelegations => leader.read(client, move |access| meta::list_delegations(access, &request)),
             Once<ReportStoppedQueue> => raft.write_for(client, request),
 
             // Redundancy, references and space.
             Once<SetReplication> => raft.write_for(client, request).map_ok(|changed| changed.after),
             Once<SetReferenceCopies> => raft.write_for(client, request).map_ok(|changed| changed.after),
-            ShowReplication => self.read(client, move |access| access.show_replication(&request.target)),
+            ShowReplication => leader.read(client, move |access| meta::show_replication(access, &request.target)),
             Once<SetClass> => raft.write_for(client, request),
-            ApplyClass => raft.write_for(client, request).inspect_ok(|_| self.repair.classes_changed()),
-            ShowClass => self.read(client, move |access| access.show_class(&request.target)),
-            ListReferences => self.read(client, move |access| access.list_references(&request)),
-            ListKeptBlobs => self.read(client, move |access| access.list_kept_blobs(&request)),
-            FindReferences => self.read(client, move |access| access.find_references(&request)),
-            LocateOpenBlob => self.locate_open(request, client),
-            Once<Abandon> => self.abandon(request, client, deadline),
+            ApplyClass => raft.write_for(client, request).inspect_ok(|_| node.repair.classes_changed()),
+            ShowClass => leader.read(client, move |access| meta::show_class(access, &request.target)),
+            ListReferences => leader.read(client, move |access| meta::list_references(access, &request)),
+            ListKeptBlobs => leader.read(client, move |access| meta::list_kept_blobs(access, &request)),
+            FindReferences => leader.read(client, move |access| meta::find_references(access, &request)),
+            LocateOpenBlob => files.locate_open(request, client),
+            Once<Abandon> => files.abandon(request, client, deadline),
             Once<SetQuota> => raft.write_for(client, request).map_ok(|changed| {
                 // The cluster's first quota needs a limit for overdrafts.
-                self.freed.wake();
+                node.freed.wake();
                 changed.after
             }),
-            ShowUsage => self.read(client, move |access| access.show_usage(&request)),
-            ListUsage => self.read(client, move |access| access.list_usage(&request)),
-            ListQuotas => self.read(client, move |access| access.list_quotas(&request)),
-            CheckUsage => self.read(client, move |access| access.check_usage(&request)),
-            ShowSpace => self.space(request, client, deadline),
+            ShowUsage => leader.read(client, move |access| meta::show_usage(access, &request)),
+            ListUsage => leader.read(client, move |access| meta::list_usage(access, &request)),
+            ListQuotas => leader.read(client, move |access| meta::list_quotas(access, &request)),
+            CheckUsage => leader.read(client, move |access| meta::check_usage(access, &request)),
+            ShowSpace => files.survey.space(request, client, deadline),
 
             // The cluster.
             WhoLeads => ready(Ok(raft.leadership())),
-            ListNodes => self.nodes(request, deadline),
-            ClusterStatus => self.overview(deadline).map_ok(move |summary| summary.shown_to(client.is_privileged()).for_level(level)),
-            ListGateways => self.gateway_addresses(),
-            NodeHistory => self.history(request, deadline),
+            ListNodes => cluster.nodes(request, deadline),
+            ClusterStatus => cluster.overview(deadline).map_ok(move |summary| summary.shown_to(client.is_privileged()).for_level(level)),
+            ListGateways => cluster.gateway_addresses(),
+            NodeHistory => cluster.history(request, deadline),
             ShowTime => raft.catch_up_time().and_then(|()| {
                 raft.look_up(|view| Ok::<_, meta::StateError>(ShownTime { time: meta::time(view)?, level: meta::format_level(view)?.into() }))
             }),
-            ShowService => self.service_level(deadline),
-            ShowSettings => self.settings(),
-            Once<EditSetting> => self.edit_setting(request, client),
+            ShowService => cluster.service_level(deadline),
+            ShowSettings => cluster.settings(),
+            Once<EditSetting> => cluster.edit_setting(request, client),
             Once<ChangeSettings> => raft.write_for(client, request),
-            ListEvents => self.read(client, move |access| access.events(request.first, level)),
+            ListEvents => leader.read(client, move |access| meta::events(access, request.first, level)),
             FindReceipts => raft.read(move |view| meta::find_receipts(view, &request)),
-            ExplainChunks => self.explain(request, deadline),
-            FindLostFiles => self.find_lost_files(request, client, deadline),
-            ListDegradedFiles => self.degraded_files(client, deadline),
-            CountCopies => self.count_copies(request, client, deadline),
-            AssessCopies => self.assess_copies(request, client, deadline),
-            SurveyCoding => self.survey_coding(request),
-            DiscardUnknown => self.discard_unknown(request, client),
-            ReadBackup => self.read_backup(request, inbound.peer.clone()),
-            TakeSnapshot => self.take_snapshot(request),
-            Once<RaiseLevel> => self.raise_level(request, client),
-            ListNarrowings => self.raft.read(move |view| meta::level_4::list_narrowings(view, &request)),
-            Once<SetNodeMode> => self.set_node_mode(request, sender, client),
+            ExplainChunks => cluster.explain(request, deadline),
+            FindLostFiles => files.find_lost_files(request, client, deadline),
+            ListDegradedFiles => cluster.degraded_files(client, deadline),
+            CountCopies => cluster.count_copies(request, client, deadline),
+            AssessCopies => cluster.assess_copies(request, client, deadline),
+            SurveyCoding => cluster.survey_coding(request),
+            DiscardUnknown => cluster.discard_unknown(request, client),
+            ReadBackup => cluster.read_backup(request, inbound.peer.clone()),
+            TakeSnapshot => cluster.take_snapshot(request),
+            Once<RaiseLevel> => cluster.raise_level(request, client),
+            ListNarrowings => raft.read(move |view| meta::level_4::list_narrowings(view, &request)),
+            Once<SetNodeMode> => cluster.set_node_mode(request, sender, client),
             ExcuseMembers => raft.write_for(client, request),
-            Once<AddMetadataNode> => self.add_metadata_node(request, sender, client),
-            Once<RemoveMetadataNode> => self.remove_metadata_node(request, sender, client),
+            Once<AddMetadataNode> => cluster.add_metadata_node(request, sender, client),
+            Once<RemoveMetadataNode> => cluster.remove_metadata_node(request, sender, client),
 
             // Users and grants.
             Once<AddUser> => raft.write_for(client, request).map_ok(drop),
@@ -240,87 +227,87 @@ impl NamespaceServer {
             Once<SetMembership> => raft.write_for(client, request),
             Once<SetBucketLimit> => raft.write_for(client, request),
             Once<SetNote> => raft.write_for(client, request),
-            Once<ChangeGrant> => async move { raft.write_for(client, self.narrow(request, level).await?).await },
-            WhoAmI => self.look_up(client, |access| access.who_am_i()),
-            ShowUser => self.look_up(client, move |access| access.show_user(&request.name)),
-            ListUsers => self.read(client, move |access| access.list_users(&request)),
-            ListGrants => self.read(client, move |access| access.list_grants(&request)),
-            ShowGrants => self.read(client, move |access| access.show_grants(&request)),
-            ListAccess => self.read(client, move |access| access.list_access(&request)),
-            ShowAccess => self.read(client, move |access| access.show_access(&request)),
+            Once<ChangeGrant> => async move { raft.write_for(client, leader.narrow(request, level).await?).await },
+            WhoAmI => leader.look_up(client, meta::who_am_i),
+            ShowUser => leader.look_up(client, move |access| meta::show_user(access, &request.name)),
+            ListUsers => leader.read(client, move |access| meta::list_users(access, &request)),
+            ListGrants => leader.read(client, move |access| meta::list_grants(access, &request)),
+            ShowGrants => leader.read(client, move |access| meta::show_grants(access, &request)),
+            ListAccess => leader.read(client, move |access| meta::list_access(access, &request)),
+            ShowAccess => leader.read(client, move |access| meta::show_access(access, &request)),
 
             // Buckets and objects. The data of objects and parts arrives through an ordinary
             // `Commit`.
             Once<CreateBucket> => async move {
-                self.create_bucket(self.narrow(request, level).await?, client).await
+                files.create_bucket(leader.narrow(request, level).await?, client).await
             },
             Once<RemoveBucket> => raft.write_for(client, request),
             Once<SetBucketOwner> => raft.write_for(client, request),
-            Once<ChangeBucket> => async move { raft.write_for(client, self.narrow(request, level).await?).await },
+            Once<ChangeBucket> => async move { raft.write_for(client, leader.narrow(request, level).await?).await },
             AcceptBucket => raft.write_for(client, request),
             Once<SetBucketMode> => raft.write_for(client, request),
-            FindBucket => self.look_up(client, move |access| access.find_bucket(&request)),
-            ShowBucket => self.read(client, move |access| access.show_bucket(&request)),
-            ListBuckets => self.read(client, move |access| access.list_buckets(&request)),
-            OpenObject => self.open_object(request, client),
-            ShowPublicRights => self.look_up(client, move |access| access.show_public_rights(&request)),
-            ListObjects => self.read(client, move |access| access.list_objects(&request)),
-            ListVersions => self.read(client, move |access| access.list_versions(&request)),
-            ListMultiparts => self.read(client, move |access| access.list_multiparts(&request)),
-            ListParts => self.read(client, move |access| access.list_parts(&request)),
+            FindBucket => leader.look_up(client, move |access| meta::find_bucket(access, &request)),
+            ShowBucket => leader.read(client, move |access| meta::show_bucket(access, &request)),
+            ListBuckets => leader.read(client, move |access| meta::list_buckets(access, &request)),
+            OpenObject => files.open_object(request, client),
+            ShowPublicRights => leader.look_up(client, move |access| meta::show_public_rights(access, &request)),
+            ListObjects => leader.read(client, move |access| meta::list_objects(access, &request)),
+            ListVersions => leader.read(client, move |access| meta::list_versions(access, &request)),
+            ListMultiparts => leader.read(client, move |access| meta::list_multiparts(access, &request)),
+            ListParts => leader.read(client, move |access| meta::list_parts(access, &request)),
             SignMultipart => raft.look_up(move |view| meta::sign_multipart(view, request)),
-            Once<PutDirectory> => self.write_if_space(request, client),
-            Once<CreateMultipart> => self.write_if_space(request, client),
+            Once<PutDirectory> => leader.write_if_space(request, client),
+            Once<CreateMultipart> => leader.write_if_space(request, client),
             Once<DeleteObjects> => raft.write_for(client, request),
             Once<ChangeObject> => raft.write_for(client, request),
             Once<CompleteMultipart> => raft.write_for(client, request),
             Once<AbortMultipart> => raft.write_for(client, request),
 
             // Access keys.
-            Once<CreateAccessKey> => self.create_access_key(request, client),
+            Once<CreateAccessKey> => identity.create_access_key(request, client),
             Once<RevokeAccessKey> => raft.write_for(client, request),
-            ListAccessKeys => self.read(client, move |access| access.list_access_keys(&request)),
-            ReportOverload => ready(self.report_overload(&request, &inbound.peer.name)),
+            ListAccessKeys => leader.read(client, move |access| meta::list_access_keys(access, &request)),
+            ReportOverload => ready(cluster.report_overload(&request, &inbound.peer.name)),
             FetchAccessKey => {
-                let now = self.now();
-                raft.look_up(move |view| meta::fetch_key(view, &request, now))
+                let now = leader.now();
+                raft.look_up(move |view| meta::fetch_access_key(view, &request, now))
             },
-            ExportKeySecret => self.export_secret(client),
+            ExportKeySecret => identity.export_secret(client),
             Once<ImportKeySecret> => raft.write_for(client, request),
 
             // Temporary keys and sign-on.
-            AssumeRole => self.assume_role(request, client),
-            AssumeWebIdentity => self.assume_web_identity(request, client),
-            Once<SetProvider> => self.set_provider(request, client),
-            Once<RemoveProvider> => self.remove_provider(request, client),
-            ListProviders => self.read(client, |access| access.list_providers()),
+            AssumeRole => identity.assume_role(request, client),
+            AssumeWebIdentity => identity.assume_web_identity(request, client),
+            Once<SetProvider> => identity.set_provider(request, client),
+            Once<RemoveProvider> => identity.remove_provider(request, client),
+            ListProviders => leader.read(client, meta::list_providers),
             Once<BindUser> => raft.write_for(client, request),
 
             // The console.
             Once<SetPassword> => raft.write_for(client, request),
-            ListConsoleProviders => self.console_providers(),
-            FindAuthorization => self.find_authorization(request),
-            SignIn => self.open_console_session(request),
-            SignOut => self.close_console_session(client),
-            GatewayRequests => ready(self.report_requests(request, &inbound.peer.name)),
-            ListGatewayRequests => ready(self.gateway_requests()),
+            ListConsoleProviders => identity.console_providers(),
+            FindAuthorization => identity.find_authorization(request),
+            SignIn => identity.open_console_session(request),
+            SignOut => identity.close_console_session(client),
+            GatewayRequests => ready(cluster.report_requests(request, &inbound.peer.name)),
+            ListGatewayRequests => ready(cluster.gateway_requests()),
 
             // Machines, certificates and revocations.
-            Invite => self.invite(request, sender, client),
-            ListInvitations => self.invitations(),
+            Invite => identity.invite(request, sender, client),
+            ListInvitations => identity.invitations(),
             RevokeInvitation => raft.write_for(client, request),
-            Join => self.join(request, sender),
-            ReportHost => self.report_host(request, sender, deadline),
-            ProbePorts => self.probe(request, sender),
-            RenewCertificate => self.renew_certificate(request, sender),
-            Once<SetIssuer> => self.set_issuer(request, client),
-            RevokeIssuers => self.revoke_issuers(request, client),
+            Join => identity.join(request, sender),
+            ReportHost => cluster.report_host(request, sender, deadline),
+            ProbePorts => identity.probe(request, sender),
+            RenewCertificate => identity.renew_certificate(request, sender),
+            Once<SetIssuer> => identity.set_issuer(request, client),
+            RevokeIssuers => identity.revoke_issuers(request, client),
             ListIssuers => raft.read(|view| meta::issuers(view)),
             ListHolders => raft.read(move |view| meta::holders(view, request.after)),
-            Once<RemoveHost> => self.remove_host(request, sender, client),
-            Once<RevokeKey> => self.revoke_key(request, client, sender.key),
-            ListRevocations => self.list_revocations(request, inbound.build.levels.newest),
-            ListCredentials => self.list_credentials(request, client),
+            Once<RemoveHost> => identity.remove_host(request, sender, client),
+            Once<RevokeKey> => identity.revoke_key(request, client, sender.key),
+            ListRevocations => identity.list_revocations(request, inbound.build.levels.newest),
+            ListCredentials => identity.list_credentials(request, client),
             ShowAdmission => raft.read(|view| meta::admission_waits(view)),
             Once<AdmitKey> => raft.write_for(client, request),
             SkipRevocationLists => raft.write_for(client, request),
@@ -333,24 +320,5 @@ impl NamespaceServer {
             ServeSigned => ready(Err(Refusal::Malformed)),
             ServeHolder => ready(Err(Refusal::Malformed)),
         }
-    }
-
-    /// Returns a page of the trash.
-    async fn list_deleted(
-        &self,
-        request: ListDeleted,
-        client: &Caller,
-    ) -> Result<DeletedPage, Refusal> {
-        let now = Timestamp { cluster: self.raft.cluster_time(), wall: self.now() };
-        self.read(client, move |access| access.list_deleted(now, &request)).await
-    }
-
-    async fn list_credentials(
-        &self,
-        request: ListCredentials,
-        client: &Caller,
-    ) -> Result<Vec<CredentialInfo>, Refusal> {
-        let now = self.now();
-        self.read(client, move |access| access.list_credentials(&request, now)).await
     }
 }

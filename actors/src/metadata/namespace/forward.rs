@@ -22,7 +22,7 @@ pub(super) fn encloses_acknowledgement(inbound: &InboundRequest) -> bool {
             .is_ok_and(|request| ACKNOWLEDGING_METHODS.contains(&request.method))
 }
 
-impl NamespaceServer {
+impl NamespaceServer<'_> {
     /// Relays a client's request to the leader, and the reply back to the client.
     ///
     /// A request is never forwarded twice.
@@ -37,9 +37,9 @@ impl NamespaceServer {
     /// Sends the request to the leader on the client's behalf, and returns the open exchange.
     async fn open_at_leader(&self, inbound: &InboundRequest) -> Result<Exchange, Refusal> {
         let request: ForwardRequest = inbound.decode()?;
-        let leader = self.raft.leadership().leader;
+        let leader = self.leader.raft.leadership().leader;
         let NodeAddress { node, address } = match leader {
-            Some(leader) if !self.raft.is_leader() => leader,
+            Some(leader) if !self.leader.raft.is_leader() => leader,
             // Either there is no leader, or it is this node, which the client can reach directly.
             _ => return Err(Refusal::NotLeader { leader }),
         };
@@ -65,6 +65,7 @@ impl NamespaceServer {
             ConnectionClass::Bulk
         };
         let result = self
+            .node
             .endpoint
             .peers()
             .open_patiently(&destination, class, &forwarded, silence_max, inbound.deadline)

@@ -1,42 +1,56 @@
 //! Tracks the state of mirrors, and allows only one runner per target.
 
-use super::NamespaceServer;
-use super::problem::SCAN_KEPT_PER_ROW;
+mod writer;
+
+use super::{LeaderHandle, MetadataParts, SCAN_KEPT_PER_ROW};
 use dfs_core::limit::LISTED_MIRRORS_MAX;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::transfer::mirror::preparation::{RevokedAccessScan, scan_revoked_access};
 use dfs_core::transfer::mirror::runners::RunnerTable;
+use dfs_core::transfer::mirror::writers::WriterTable;
 use dfs_core::wire::metadata::{MirrorStatus, ReportMirror, ShowMirror};
 use dfs_core::wire::problem::Problem;
-use dfs_metadata::{self as meta, Caller};
+use dfs_engine::raft::RaftHandle;
+use dfs_metadata::{self as meta, Caller, RevokedAccessScan, scan_revoked_access};
 use dfs_transport::lock::Mutex;
 use std::cmp::Reverse;
-use std::sync::Arc;
 use tokio::time::Instant;
 
-/// What the leader keeps in memory about mirrors. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub struct MirrorReports {
+/// What the [`MirrorServer`] remembers between requests.
+#[derive(Default)]
+pub(super) struct MirrorMemory {
     /// The latest reports of all runners and standbys.
-    runners: Arc<Mutex<RunnerTable>>,
+    runners: Mutex<RunnerTable>,
+    /// Who writes to the sources of mirrors.
+    writers: Mutex<WriterTable>,
     /// The last scan for revoked access, and when it finished.
-    revoked_access: Arc<Mutex<Option<(RevokedAccessScan, Instant)>>>,
+    revoked_access: Mutex<Option<(RevokedAccessScan, Instant)>>,
 }
 
-impl NamespaceServer {
+/// The handlers of requests about mirrors.
+pub(super) struct MirrorServer<'r> {
+    leader: &'r LeaderHandle,
+    raft: &'r RaftHandle,
+    memory: &'r MirrorMemory,
+}
+
+impl<'r> MirrorServer<'r> {
+    pub(super) fn new(node: &'r MetadataParts, leader: &'r LeaderHandle) -> Self {
+        MirrorServer { leader, raft: &leader.raft, memory: &node.memory.mirrors }
+    }
+
     /// Adds the current time, and the last report of the mirror's runner, to `status`.
     ///
     /// The time in `status` may be old, because the state machine's clock only advances with log
     /// entries.
     fn with_activity(&self, status: MirrorStatus) -> MirrorStatus {
-        let clock = &self.endpoint.world().wall_clock;
+        let clock = &self.leader.wall_clock;
         let report =
-            self.mirrors.runners.lock().activity(clock.since_boot(), status.place.root).cloned();
+            self.memory.runners.lock().activity(clock.since_boot(), status.place.root).cloned();
 
         MirrorStatus {
             activity: status.target().and(report),
             now: self.raft.cluster_time().max(status.now),
-            wall_time: Some(self.now()),
+            wall_time: Some(self.leader.now()),
             ..status
         }
     }
@@ -47,7 +61,8 @@ impl NamespaceServer {
         request: ShowMirror,
         client: &Caller,
     ) -> Result<MirrorStatus, Refusal> {
-        let status = self.read(client, move |access| access.show_mirror(&request)).await?;
+        let status =
+            self.leader.read(client, move |access| meta::show_mirror(access, &request)).await?;
         Ok(self.with_activity(status))
     }
 
@@ -59,11 +74,13 @@ impl NamespaceServer {
     ) -> Result<MirrorStatus, Refusal> {
         let root = report.root;
         let claim = report.claim;
-        let status =
-            self.read(client, move |access| access.accept_mirror_report(root, claim)).await?;
+        let status = self
+            .leader
+            .read(client, move |access| meta::accept_mirror_report(access, root, claim))
+            .await?;
 
-        let now = self.endpoint.world().wall_clock.since_boot();
-        self.mirrors.runners.lock().handle_report(now, report);
+        let now = self.leader.wall_clock.since_boot();
+        self.memory.runners.lock().handle_report(now, report);
         Ok(self.with_activity(status))
     }
 
@@ -82,7 +99,7 @@ impl NamespaceServer {
     ///
     /// If a scan is refused, the last result stands, so that the rest of `status` still works.
     pub(super) async fn revoked_access_problems(&self) -> Vec<Problem> {
-        let last_scan = self.mirrors.revoked_access.lock().clone();
+        let last_scan = self.memory.revoked_access.lock().clone();
         let scan = match last_scan {
             Some((scan, finished_at))
                 if finished_at.elapsed() < SCAN_KEPT_PER_ROW * scan.searched =>
@@ -91,7 +108,7 @@ impl NamespaceServer {
             }
             outdated => match self.raft.read_local(|view| scan_revoked_access(view)).await {
                 Ok(scan) => {
-                    *self.mirrors.revoked_access.lock() = Some((scan.clone(), Instant::now()));
+                    *self.memory.revoked_access.lock() = Some((scan.clone(), Instant::now()));
                     scan
                 }
                 Err(_) => outdated.map_or_default(|(scan, _)| scan),

@@ -13,17 +13,21 @@
 
 mod backup_nodes;
 mod data_key;
+mod dispatch;
 mod freed_space;
+mod heartbeat;
+mod inventory;
 pub mod inventory_turns;
-mod membership;
 mod position;
+mod registration;
+mod report;
 mod revocation;
 
 pub use backup_nodes::BackupNodes;
 pub use freed_space::FreedSpace;
 
 use crate::metadata::event_log::EventLog;
-use crate::metadata::key_gate::KeyGate;
+use crate::metadata::key_gate::PublicKeyGate;
 use crate::metadata::repair_scheduler::{Observation, RepairHandle};
 use crate::metadata::revocation_follower::RevocationFollower;
 use crate::runtime::listener::{AdmittedRequest, Route};
@@ -168,7 +172,7 @@ pub struct WatcherArguments {
     /// The endpoint of this node, which signs the revocation list.
     pub endpoint: Endpoint,
     /// Checks each storage node's key, and records it on first use.
-    pub keys: KeyGate,
+    pub keys: PublicKeyGate,
     /// Checks a storage node against the latest revocations before it gets its data key.
     pub revocations: RevocationFollower,
     /// The handle to this actor.

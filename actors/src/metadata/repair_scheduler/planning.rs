@@ -6,6 +6,7 @@
 use super::round::{FoundGroups, RepairRound};
 use super::{BusyPeriod, RepairMessage, RepairProgress, RepairState};
 use dfs_core::limit::REPAIR_PAGE_MAX;
+use dfs_core::model::ScanKind;
 use dfs_core::types::id::GroupId;
 use dfs_core::types::task::TaskName;
 use dfs_metadata::RecordScan;
@@ -278,6 +279,18 @@ impl RepairState {
             };
             progress.storing =
                 Some(self.arguments.scope.spawn_transient(TaskName::RepairScan, write).owned());
+        }
+    }
+
+    /// Ends the storing of a search's position. A position that was not stored is offered again.
+    pub(super) fn position_written(&mut self, kind: ScanKind, is_stored: bool) {
+        let RepairProgress { balancer, converter, storing, .. } = &mut self.progress;
+        *storing = None;
+
+        for scan in [balancer.checkpoint(), converter.checkpoint()] {
+            if scan.kind() == kind && !is_stored {
+                scan.handle_store_failure();
+            }
         }
     }
 }

@@ -6,14 +6,14 @@
 //! Each record has an *epoch*: the number of the placement, the choice of storage nodes, under
 //! which the chunk was written.
 //!
-//! **Guarantees.** When [`ChunkWriter::seal`] succeeds, the record is durable and complete. There
+//! **Guarantees.** When [`ChunkWriter::finish`] succeeds, the record is durable and complete. There
 //! is at most one valid record per (file, chunk index, epoch), and its content never changes. A
 //! damaged record is not reported as stored, and can be replaced by the same content. Payload that
-//! fails its checksum is never returned. After a crash, an unsealed record is absent or complete.
+//! fails its checksum is never returned. After a crash, an unfinished record is absent or complete.
 //!
 //! **Writes.** [`ChunkStore::begin_write`] claims the chunk for one writer and reserves a region at
 //! the end of the last segment. Two *workers*, threads that run jobs one after the other, do the
-//! disk work. The *write worker* writes each writer's payload into its region. Sealing passes the
+//! disk work. The *write worker* writes each writer's payload into its region. Finishing passes the
 //! record's last piece to the *flush worker*. That worker writes the last pieces of all waiting
 //! records, makes them durable with one fdatasync per segment, adds the records to the index, and
 //! then reports success to the writers. While such syncs are small, the write worker writes zeros
@@ -41,7 +41,9 @@
 
 mod allocator;
 mod compaction;
-pub mod conformance;
+#[cfg(test)]
+#[path = "../tests/conformance/chunk_store.rs"]
+mod conformance;
 mod damaged;
 mod deletion;
 mod flush;
@@ -101,7 +103,7 @@ use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use flush::WriteWorkers;
 use records::StoredRecords;
-use sealed::KeyState;
+use sealed::DataKeyState;
 use std::future::pending;
 use std::io;
 use std::ops::Range;
@@ -426,8 +428,8 @@ impl ChunkStore {
 
     /// Starts to write the chunks of a repair order, each given with its length in bytes.
     ///
-    /// Their records are adjacent, so that one write and one sync can store them if they are sealed
-    /// together. Each chunk can fail on its own, as in [`ChunkStore::begin_write_for`].
+    /// Their records are adjacent, so that one write and one sync can store them if they are
+    /// finished together. Each chunk can fail on its own, as in [`ChunkStore::begin_write_for`].
     ///
     /// # Errors
     /// [`StoreError::Hangs`], [`StoreError::Stopping`].
@@ -603,7 +605,7 @@ impl ChunkStore {
     pub async fn until_unlocked(&self) {
         let mut key = self.stored.key.subscribe();
         // This cannot fail, because `self` holds the sender.
-        let _ = key.wait_for(|key| *key != KeyState::Waiting).await;
+        let _ = key.wait_for(|key| *key != DataKeyState::Waiting).await;
     }
 
     /// Gives an encrypted store its data key, which it keeps only in memory.
@@ -613,8 +615,8 @@ impl ChunkStore {
     /// # Panics
     /// The store is not encrypted.
     pub fn unlock(&self, key: EncryptionKey) {
-        let old_state = self.stored.key.send_replace(KeyState::Unlocked(key));
-        assert!(old_state != KeyState::Plain, "only an encrypted store has a data key");
+        let old_state = self.stored.key.send_replace(DataKeyState::Unlocked(key));
+        assert!(old_state != DataKeyState::Plain, "only an encrypted store has a data key");
     }
 
     /// Records on disk which cluster this chunk store belongs to.
@@ -662,7 +664,7 @@ impl ChunkStore {
             // A first join counts only once it is on disk. An update applies even if saving failed.
             if result.is_ok() || current.is_some() {
                 if current.is_none() && new_data_key.is_some() {
-                    stored.key.send_replace(KeyState::Waiting);
+                    stored.key.send_replace(DataKeyState::Waiting);
                 }
                 *membership.lock() = new;
                 *current_token_key.lock() = Some(token_key);
@@ -727,9 +729,9 @@ impl ChunkStore {
         let _ = failed.wait_for(|failed| *failed).await;
     }
 
-    /// Flushes the fully written (sealed) chunks, saves the index and unlocks the data directory.
+    /// Flushes the finished chunks, saves the index and unlocks the data directory.
     ///
-    /// Writes that have not called [`ChunkWriter::seal`] are abandoned. Does nothing if the store
+    /// Writes that have not called [`ChunkWriter::finish`] are abandoned. Does nothing if the store
     /// is already closed.
     pub async fn close(&self) {
         self.close_with(None).await;
@@ -750,8 +752,8 @@ impl ChunkStore {
             return;
         }
 
-        // Let the sealed records reach the disk, and then refuse all further writes.
-        self.workers.sealed.idle().await;
+        // Let the finished records reach the disk, and then refuse all further writes.
+        self.workers.finished.idle().await;
         let stored = self.stored.clone();
         let _ = self
             .workers

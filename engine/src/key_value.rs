@@ -6,7 +6,9 @@
 //! write from one thread only.
 
 pub mod cached;
-pub mod conformance;
+#[cfg(test)]
+#[path = "../tests/conformance/key_value.rs"]
+mod conformance;
 pub mod fjall;
 #[cfg(test)]
 pub(crate) mod memory;

@@ -6,6 +6,10 @@
 //! Only this crate uses openraft and fjall. It does not depend on actors, so it can be tested and
 //! simulated without them.
 
+// The conformance tests name this crate as the simulator does.
+#[cfg(test)]
+extern crate self as dfs_engine;
+
 pub mod audit;
 mod batcher;
 pub mod chunk_store;

@@ -1,9 +1,13 @@
-//! Tests the chunk store on simulated disks, including that sealed chunks survive power cuts.
+//! Tests the chunk store on simulated disks, including that finished chunks survive power cuts.
 
 #![cfg(simulator)]
 
+#[allow(dead_code, reason = "the tests of `dfs-engine` use the rest")]
+#[path = "../../engine/tests/conformance/chunk_store.rs"]
+mod conformance;
+
+use conformance::{InitialData, Place};
 use dfs_core::types::id::Epoch;
-use dfs_engine::chunk_store::conformance::{self, InitialData, Place};
 use dfs_sim::world::disk::{Crash, SimDisk};
 use dfs_sim::world::key_value::ModelStores;
 use dfs_sim::world::offload::{SimOffload, WorkDelays};
@@ -64,7 +68,7 @@ async fn the_chunk_store_conforms_on_simulated_disks() {
     .await;
 }
 
-/// Writes chunks concurrently until a power cut. Returns the numbers of the sealed chunks.
+/// Writes chunks concurrently until a power cut. Returns the numbers of the finished chunks.
 async fn write_until_the_power_is_cut(seed: Seed, site: &Site, first_chunk: u64) -> Vec<u64> {
     const WRITERS: u64 = 6;
 
@@ -73,17 +77,17 @@ async fn write_until_the_power_is_cut(seed: Seed, site: &Site, first_chunk: u64)
     let scope = place.scope.clone();
     let store = conformance::open(place).await;
 
-    let sealed_chunks: Arc<Mutex<Vec<u64>>> = Arc::default();
+    let finished_chunks: Arc<Mutex<Vec<u64>>> = Arc::default();
     for writer in 0..WRITERS {
         let store = store.clone();
-        let sealed_chunks = sealed_chunks.clone();
+        let finished_chunks = finished_chunks.clone();
         scope.spawn_request(async move {
             for number in (first_chunk + writer..first_chunk + CHUNKS).step_by(WRITERS as usize) {
                 let bytes = conformance::content(number, length(number));
                 conformance::put(&store, conformance::chunk(number), Epoch(1), &bytes)
                     .await
                     .unwrap();
-                sealed_chunks.lock().push(number);
+                finished_chunks.lock().push(number);
             }
         });
     }
@@ -95,7 +99,7 @@ async fn write_until_the_power_is_cut(seed: Seed, site: &Site, first_chunk: u64)
     drop(store);
 
     tokio::time::sleep(Duration::from_millis(100)).await;
-    std::mem::take(&mut *sealed_chunks.lock())
+    std::mem::take(&mut *finished_chunks.lock())
 }
 
 /// Returns a chunk's length, which varies with its number from 1 to 400,000 bytes.
@@ -104,7 +108,7 @@ fn length(number: u64) -> u32 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sealed_chunks_survive_power_cuts() {
+async fn finished_chunks_survive_power_cuts() {
     const CUTS: u64 = 3;
     let mut survivor_count = 0;
     let mut loss_count = 0;
@@ -112,14 +116,14 @@ async fn sealed_chunks_survive_power_cuts() {
     for number in 0..20 {
         let seed = Seed::new(number);
         let site = Site { is_encrypted: number % 2 == 1, ..Site::new(seed) };
-        let mut sealed_chunks = Vec::new();
+        let mut finished_chunks = Vec::new();
         for cut in 0..CUTS {
-            sealed_chunks.extend(
+            finished_chunks.extend(
                 write_until_the_power_is_cut(seed.fork(&format!("cut {cut}")), &site, cut * 100)
                     .await,
             );
 
-            // Check the chunks of all rounds so far. Only unsealed chunks may be missing.
+            // Check the chunks of all rounds so far. Only unfinished chunks may be missing.
             let store = conformance::open(site.place()).await;
             for chunk in (0..=cut).flat_map(|cut| cut * 100..cut * 100 + CHUNKS) {
                 match conformance::get(&store, conformance::chunk(chunk), Epoch(1)).await {
@@ -129,8 +133,8 @@ async fn sealed_chunks_survive_power_cuts() {
                     ),
                     Err(error) => {
                         assert!(
-                            !sealed_chunks.contains(&chunk),
-                            "seed {number}: sealed chunk {chunk} is lost: {error}"
+                            !finished_chunks.contains(&chunk),
+                            "seed {number}: finished chunk {chunk} is lost: {error}"
                         );
                         loss_count += 1;
                     }
@@ -138,7 +142,7 @@ async fn sealed_chunks_survive_power_cuts() {
             }
             store.close().await;
         }
-        survivor_count += sealed_chunks.len();
+        survivor_count += finished_chunks.len();
     }
 
     assert!(

@@ -1,3 +1,7 @@
+#[allow(dead_code, reason = "the tests of `dfs-engine` use the rest")]
+#[path = "../../../../engine/tests/conformance/chunk_store.rs"]
+mod conformance;
+
 use super::metadata_node::read_new_entries;
 use super::*;
 use crate::check::invariant::destroyed_copies::DestroyedCopies;
@@ -10,6 +14,7 @@ use crate::world::random::Seed;
 use crate::world::trace::Trace;
 use crate::world::{MachineResources, SimWorld, WorldSettings};
 use bytes::Bytes;
+use conformance::{Place, chunk, content, open, put};
 use dfs_client::UploadRequest;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::ClusterSettings;
@@ -22,7 +27,6 @@ use dfs_core::wire::metadata::{
     CommitTarget, CreateBlob, DeleteFile, Expect, FileAttributes, FilePath, FinishedUpload,
     RequestKey, UploadTarget,
 };
-use dfs_engine::chunk_store::conformance::{Place, chunk, content, open, put};
 use dfs_engine::chunk_store::inspect::RecordCondition;
 use dfs_engine::chunk_store::{BeginWrite, ChunkStore};
 use dfs_engine::key_value::{Batch, Durability};
@@ -132,7 +136,7 @@ async fn a_record_is_seen_as_soon_as_it_is_durable() {
     // A later record becomes durable first. The gap before it must be read again.
     fixture.put(3).await;
     fixture.inspect();
-    writer.seal(&ChunkSums::of(&bytes)).await.unwrap();
+    writer.finish(&ChunkSums::of(&bytes)).await.unwrap();
 
     let view = fixture.inspect();
     assert_eq!(view.records.len(), 3);

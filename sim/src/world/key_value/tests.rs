@@ -1,3 +1,6 @@
+#[path = "../../../../engine/tests/conformance/key_value.rs"]
+mod conformance;
+
 use super::*;
 use crate::world::random::Seed;
 use std::collections::BTreeSet;
@@ -207,5 +210,5 @@ fn stores_are_restored_from_a_copy() {
 
 #[test]
 fn model_stores_pass_the_conformance_tests() {
-    dfs_engine::key_value::conformance::check(&*ModelStores::default().mount());
+    conformance::check(&*ModelStores::default().mount());
 }

@@ -4,11 +4,9 @@
 //!
 //! The test panics if a guarantee is broken. It does not include power failures, because these need
 //! a disk that can lose writes.
+//!
+//! This crate and the simulator include this file with `#[path]`, so it uses only public items.
 
-use super::{BeginWrite, ChunkStore, OpenStore, StoreError, StoreSettings};
-use crate::disk::Disk;
-use crate::key_value::KeyValue;
-use crate::report_outbox::ReportOutbox;
 use bytes::Bytes;
 use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES};
 use dfs_core::model::encryption::{EncryptionKey, WrappedKey};
@@ -18,7 +16,13 @@ use dfs_core::types::id::{
     BlobId, BlobNumber, ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, NodeId,
 };
 use dfs_core::wire::chunk::HeldChunk;
-use dfs_transport::cipher::KeyOwner;
+use dfs_engine::chunk_store::{
+    BeginWrite, ChunkStore, ChunkWriter, OpenStore, StoreError, StoreSettings,
+};
+use dfs_engine::disk::Disk;
+use dfs_engine::key_value::KeyValue;
+use dfs_engine::report_outbox::ReportOutbox;
+use dfs_transport::cipher::DataKeyOwner;
 use dfs_transport::world::{Entropy, Scope};
 use std::sync::Arc;
 use std::time::Duration;
@@ -199,14 +203,14 @@ pub async fn open_with(place: Place, settings: StoreSettings) -> Result<ChunkSto
     Ok(store)
 }
 
-fn key_owner(store: &ChunkStore) -> KeyOwner {
-    KeyOwner { cluster: ClusterId(5), node: NodeId(1), store: store.id() }
+fn data_key_owner(store: &ChunkStore) -> DataKeyOwner {
+    DataKeyOwner { cluster: ClusterId(5), node: NodeId(1), store: store.id() }
 }
 
 /// Draws and wraps a data key for `store`, as the leader does.
 #[must_use]
 pub fn new_data_key(store: &ChunkStore) -> WrappedKey {
-    key_owner(store).new_key(&WRAPPING_KEY, &store.stored.entropy)
+    data_key_owner(store).new_data_key(&WRAPPING_KEY, &store.stored.entropy)
 }
 
 /// Unwraps the data key of `store`, as the leader does.
@@ -216,7 +220,9 @@ pub fn new_data_key(store: &ChunkStore) -> WrappedKey {
 #[must_use]
 pub fn data_key(store: &ChunkStore) -> EncryptionKey {
     let wrapped_key = store.wrapped_key().expect("the store is encrypted");
-    key_owner(store).unwrap_key(&WRAPPING_KEY, wrapped_key).expect("the key is the store's own")
+    data_key_owner(store)
+        .unwrap_key(&WRAPPING_KEY, wrapped_key)
+        .expect("the key is the store's own")
 }
 
 /// Writes a whole chunk in pieces of different sizes, and returns when it is durable.
@@ -251,7 +257,7 @@ pub async fn put(
         offset = end;
     }
 
-    writer.seal(&sums).await
+    writer.finish(&sums).await
 }
 
 /// Reads a whole chunk. Panics if the bytes do not match the SHA-256 checksums that are stored with
@@ -304,7 +310,7 @@ async fn held(store: &ChunkStore, chunk: ChunkId, epoch: Epoch, length: u32) -> 
 }
 
 /// Begins to write a new chunk in epoch 1. Panics if the store refuses, or has the chunk.
-async fn writer(store: &ChunkStore, chunk: ChunkId, length: u32) -> super::ChunkWriter {
+async fn writer(store: &ChunkStore, chunk: ChunkId, length: u32) -> ChunkWriter {
     match store.begin_write(chunk, Epoch(1), length).await {
         Ok(BeginWrite::Write(writer)) => writer,
         Ok(BeginWrite::Held { .. }) => panic!("{chunk} is held"),
@@ -381,7 +387,8 @@ async fn an_abandoned_write_leaves_nothing(store: &ChunkStore) {
     let count_before = store.load().chunk_count;
     let bytes = content(28, 600_000);
 
-    // Begin to write chunk 28, and drop the writer unsealed after none, some or all of the payload.
+    // Begin to write chunk 28, and drop the writer unfinished after none, some or all of the
+    // payload.
     for written_bytes in [0, 1000, 300_000, 600_000] {
         let mut writer = writer(store, chunk(28), 600_000).await;
         writer.write(Bytes::copy_from_slice(&bytes[..written_bytes])).await.unwrap();
@@ -411,12 +418,12 @@ async fn what_does_not_fit_is_refused(store: &ChunkStore) {
     // Announce 999 and then 1,001 bytes for the payload of 1,000 bytes.
     let mut too_many = writer(store, chunk(32), 999).await;
     assert_eq!(too_many.write(payload.clone()).await, Err(StoreError::WrongLength));
-    assert_eq!(too_many.seal(&sums).await, Err(StoreError::WrongLength));
+    assert_eq!(too_many.finish(&sums).await, Err(StoreError::WrongLength));
 
     let mut too_few = writer(store, chunk(32), 1001).await;
     too_few.write(payload.clone()).await.unwrap();
     assert_eq!(
-        too_few.seal(&ChunkSums { length: 1001, ..sums.clone() }).await,
+        too_few.finish(&ChunkSums { length: 1001, ..sums.clone() }).await,
         Err(StoreError::WrongLength)
     );
 
@@ -424,7 +431,7 @@ async fn what_does_not_fit_is_refused(store: &ChunkStore) {
     let mut other_sums = writer(store, chunk(32), 1000).await;
     other_sums.write(payload.clone()).await.unwrap();
     assert_eq!(
-        other_sums.seal(&ChunkSums { crcs: vec![], ..sums }).await,
+        other_sums.finish(&ChunkSums { crcs: vec![], ..sums }).await,
         Err(StoreError::BadSums)
     );
 
@@ -503,13 +510,13 @@ async fn held_chunks_of_a_group_are_listed(store: &ChunkStore) {
         .collect();
 
     // A chunk that is still being written is not listed.
-    let unsealed = writer(store, ChunkId { blob, index: ChunkIndex(9) }, 10).await;
+    let unfinished = writer(store, ChunkId { blob, index: ChunkIndex(9) }, 10).await;
     assert_eq!(store.held(blob, GroupIndex(0), Epoch(1)).await.unwrap(), expected);
 
     // The whole blob id must match, including its random part.
     let guessed_blob = BlobId { random: blob.random + 1, ..blob };
     assert_eq!(store.held(guessed_blob, GroupIndex(0), Epoch(1)).await.unwrap(), []);
-    drop(unsealed);
+    drop(unfinished);
 
     // Other groups and epochs of the blob are empty.
     for (group, epoch) in [(1, 1), (0, 2), (u32::MAX, 1)] {

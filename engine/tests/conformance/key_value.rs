@@ -2,8 +2,10 @@
 //!
 //! Deliberately absent: power failures. Only the simulator can test them, with its own model of a
 //! disk.
+//!
+//! This crate and the simulator include this file with `#[path]`, so it uses only public items.
 
-use super::{Batch, Durability, KeyValue, KeyValueStores, KeyValueView};
+use dfs_engine::key_value::{Batch, Durability, KeyValue, KeyValueStores, KeyValueView};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 const NAME: &str = "conformance";

@@ -1,6 +1,6 @@
 //! Every index and counter of the metadata state agrees with the records.
 //!
-//! Some tables of `metadata/src/lib.rs` only index or count the records of other tables. The check
+//! Some tables of the state only index or count the records of other tables. The check
 //! computes each of them from the records and compares the result. If a group is missing in an
 //! index, repair finds its missing replicas late. A superfluous entry costs a useless lookup each
 //! time the index is searched.

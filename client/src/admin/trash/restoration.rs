@@ -38,7 +38,7 @@ pub enum RestoreScope {
 }
 
 impl RestoreScope {
-    fn cutoff(self) -> Option<WallTime> {
+    pub(super) fn cutoff(self) -> Option<WallTime> {
         match self {
             RestoreScope::LastOperation => None,
             RestoreScope::Since(time) | RestoreScope::AsOf(time) => Some(time),

@@ -34,7 +34,7 @@ impl KnownEntry {
         self.copy.inode().original()
     }
 
-    fn into_file(self) -> Option<KnownFile> {
+    pub fn into_file(self) -> Option<KnownFile> {
         Some(KnownFile {
             in_base: self.in_base,
             commit: self.commit,

@@ -4,16 +4,15 @@
 //! next round compares all names, so it is correct whatever is deleted here.
 
 use super::region::is_versioned_bucket;
-use super::walk::Walk;
+use super::walk::{Walk, first_page};
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::model::IfNotEmpty;
 use dfs_core::types::id::InodeId;
-use dfs_core::types::name::{FileName, NameBytes};
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
-    Difference, DifferenceKind, FilePath, FileTarget, ListEntry, ListLevel, MirrorGoal,
-    SnapshotInfo,
+    Difference, DifferenceKind, FilePath, FileTarget, ListEntry, MirrorGoal, SnapshotInfo,
 };
 use std::collections::BTreeSet;
 
@@ -55,7 +54,7 @@ impl Walk<'_> {
             return Ok(roots);
         }
 
-        let mut request = first_page(InodeId::ROOT);
+        let mut request = first_page(InodeId::ROOT, LIST_PAGE_MAX as u32);
         loop {
             let page = self.target.list_level_page(&request).await?;
             request.after = page.entries.last().map(ListEntry::text);
@@ -72,13 +71,9 @@ impl Walk<'_> {
     }
 }
 
-fn first_page(start: InodeId) -> ListLevel {
-    ListLevel { start, prefix: NameBytes::default(), after: None, limit: LIST_PAGE_MAX as u32 }
-}
-
 /// Deletes a work directory's files. Its directories stay, because a resync may move them back.
 async fn delete_files_in(target: &Tree, directory: InodeId) -> Result<(), ClientError> {
-    let mut request = first_page(directory);
+    let mut request = first_page(directory, LIST_PAGE_MAX as u32);
     loop {
         let page = target.list_level_page(&request).await?;
         request.after = page.entries.last().map(ListEntry::text);

@@ -338,12 +338,7 @@ impl<'p> Walk<'p> {
         directory: &Arc<PlacedDirectory>,
         after: Option<NameBytes>,
     ) -> Result<Vec<WalkStep>, MirrorError> {
-        let request = ListLevel {
-            start: directory.live_inode,
-            prefix: NameBytes::default(),
-            after,
-            limit: LIST_PAGE_MAX as u32,
-        };
+        let request = ListLevel { after, ..first_page(directory.live_inode, LIST_PAGE_MAX as u32) };
         let page = self.target.list_level_page(&request).await?;
         let work_path = self.work_directory_path(&directory.region)?;
 
@@ -383,6 +378,11 @@ fn steps_in(directory: &Arc<PlacedDirectory>, actions: Vec<StepAction>) -> Vec<W
         .into_iter()
         .map(|action| WalkStep { directory: Arc::clone(directory), action })
         .collect()
+}
+
+/// Returns the request for the first `limit` entries of a directory.
+pub(super) fn first_page(start: InodeId, limit: u32) -> ListLevel {
+    ListLevel { start, prefix: NameBytes::default(), after: None, limit }
 }
 
 fn is_directory(entry: &ListEntry) -> bool {

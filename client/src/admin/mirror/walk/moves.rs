@@ -3,7 +3,7 @@
 //! An entry that is in the way moves to the work directory. A file that another file replaces gets
 //! a second name there, and keeps its own until it is replaced.
 
-use super::{DELETED_AT_ONCE, Walk, is_directory, name_of};
+use super::{DELETED_AT_ONCE, Walk, first_page, is_directory, name_of};
 use crate::admin::mirror::MirrorError;
 use crate::admin::mirror::directories::current_path;
 use crate::admin::mirror::region::{Region, is_versioned_bucket, move_without_versions};
@@ -12,8 +12,7 @@ use dfs_core::limit::LINKS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{IfExists, IfNotEmpty};
 use dfs_core::types::id::InodeId;
-use dfs_core::types::name::NameBytes;
-use dfs_core::wire::metadata::{FilePath, FileTarget, ListEntry, ListLevel, MoveName};
+use dfs_core::wire::metadata::{FilePath, FileTarget, ListEntry, MoveName};
 
 impl Walk<'_> {
     /// Prepares `path`, where the target has the unrelated `live_entry`, for `goal_entry`.
@@ -109,12 +108,7 @@ impl Walk<'_> {
         path: &FilePath,
         inode: InodeId,
     ) -> Result<(), MirrorError> {
-        let request = ListLevel {
-            start: inode,
-            prefix: NameBytes::default(),
-            after: None,
-            limit: DELETED_AT_ONCE,
-        };
+        let request = first_page(inode, DELETED_AT_ONCE);
 
         // Always list the first page, because each pass removes the listed entries.
         loop {

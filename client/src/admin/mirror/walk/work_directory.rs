@@ -3,7 +3,7 @@
 //! It is deleted at the end of the round. So a renamed file or directory still exists when the walk
 //! reaches its new name.
 
-use super::{DELETED_AT_ONCE, Walk, file_of, is_directory, name_of};
+use super::{DELETED_AT_ONCE, Walk, file_of, first_page, is_directory, name_of};
 use crate::admin::mirror::MirrorError;
 use crate::admin::mirror::kept_roots::is_kept_roots;
 use crate::admin::mirror::region::Region;
@@ -11,9 +11,9 @@ use crate::files::error::ClientError;
 use dfs_core::model::IfNotEmpty;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
-use dfs_core::types::name::{FileName, NameBytes};
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
-    DeleteFile, FileAttributes, FileInfo, FilePath, FileTarget, KEPT_ROOTS_DIRECTORY, ListLevel,
+    DeleteFile, FileAttributes, FileInfo, FilePath, FileTarget, KEPT_ROOTS_DIRECTORY,
 };
 
 impl Walk<'_> {
@@ -88,12 +88,7 @@ impl Walk<'_> {
 
     /// Deletes everything below a directory, except what is kept for its snapshots.
     pub(super) async fn remove_entries(&self, inode: InodeId) -> Result<(), ClientError> {
-        let request = ListLevel {
-            start: inode,
-            prefix: NameBytes::default(),
-            after: None,
-            limit: DELETED_AT_ONCE,
-        };
+        let request = first_page(inode, DELETED_AT_ONCE);
 
         // Always list the first page, because each pass removes the listed entries.
         loop {

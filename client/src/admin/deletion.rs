@@ -88,7 +88,7 @@ impl Client {
             if key == SettingKey::DeleteGraceMs && is_lowered().await? {
                 deletions.extend(self.tree().trash().older_than(value).await?);
             } else if key == SettingKey::UploadExpiryMs && is_lowered().await? {
-                deletions.extend(uploads_idle_for(&self.tree(), value).await?);
+                deletions.extend(uploads_idle_for(self.tree(), value).await?);
             }
         }
 

@@ -85,7 +85,7 @@ impl Client {
         let mut facts = PreparationFacts::default();
 
         // Ignore the record of an earlier source.
-        let mut record = recorded_setup(&self.tree(), root, RecordedPart::Resolved).await?;
+        let mut record = recorded_setup(self.tree(), root, RecordedPart::Resolved).await?;
         let version = record
             .version
             .filter(|version| status.target().is_none_or(|target| target.source == version.source));
@@ -145,7 +145,7 @@ impl Client {
     async fn related_tree(&self, root: InodeId) -> Result<RelatedTree, ClientError> {
         let mut tree = RelatedTree::default();
 
-        let record = recorded_setup(&self.tree(), root, RecordedPart::AsSent).await?;
+        let record = recorded_setup(self.tree(), root, RecordedPart::AsSent).await?;
         if record.version.is_some_and(|version| version.is_complete) {
             tree.source = record.entries.into_iter().map(|entry| entry.item).collect();
         }
@@ -158,7 +158,7 @@ impl Client {
     }
 
     async fn prepared_items(&self, root: InodeId) -> Result<Vec<SetupItem>, ClientError> {
-        let record = recorded_setup(&self.tree(), root, RecordedPart::Prepared).await?;
+        let record = recorded_setup(self.tree(), root, RecordedPart::Prepared).await?;
         Ok(record.entries.into_iter().map(|entry| entry.item).collect())
     }
 

@@ -174,7 +174,7 @@ impl<'c> SourceRoot<'c> {
             && let Some(newest) = own_snapshots.last()
             && newest.number > base
         {
-            let status = show_mirror(&self.tree, self.directory.clone())
+            let status = show_mirror(self.tree, self.directory.clone())
                 .await
                 .map_err(MirrorError::Source)?;
             let age = status.age(newest.timestamp());

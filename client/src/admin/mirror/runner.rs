@@ -512,7 +512,7 @@ async fn check_source(
     check: Option<CheckMirrorSource>,
 ) -> Result<(), MirrorError> {
     let Some(check) = check else { return Ok(()) };
-    let result = show_mirror(&source.tree(), FileTarget::Inode(target.source.root)).await;
+    let result = show_mirror(source.tree(), FileTarget::Inode(target.source.root)).await;
     check(&source_reply(source, target, result)?)
 }
 

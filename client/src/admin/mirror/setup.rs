@@ -114,7 +114,7 @@ impl Mirrors {
             known_stamp,
             cursor: SetupCursor::Start,
         };
-        let setup = source_setup(&client.tree(), request).await;
+        let setup = source_setup(client.tree(), request).await;
 
         let is_needless =
             known_stamp.is_some() && setup.as_ref().is_ok_and(|setup| setup.stamp == known_stamp);

@@ -226,8 +226,8 @@ impl Comparison<'_> {
         // `links` remembers the hard-linked inodes seen so far, to check that both sides link the
         // same names.
         let may_split = at_both(
-            limits_links(&self.trees.source, roots.source.inode.original()),
-            limits_links(&self.trees.target, roots.target.inode.original()),
+            limits_links(self.trees.source, roots.source.inode.original()),
+            limits_links(self.trees.target, roots.target.inode.original()),
         )
         .await?;
         let mut links = LinkedFiles { may_split, ..LinkedFiles::default() };
@@ -283,13 +283,13 @@ impl Comparison<'_> {
         match (&pair.source, &pair.target) {
             (Some(entry), None) if is_empty(entry) => {
                 let parent = parents.source.inode.original();
-                is_versioned_bucket(&self.trees.source, parent, entry)
+                is_versioned_bucket(self.trees.source, parent, entry)
                     .await
                     .map_err(MirrorError::Source)
             }
             (None, Some(entry)) if is_empty(entry) => {
                 let parent = parents.target.inode.original();
-                Ok(is_versioned_bucket(&self.trees.target, parent, entry).await?)
+                Ok(is_versioned_bucket(self.trees.target, parent, entry).await?)
             }
             _ => Ok(false),
         }

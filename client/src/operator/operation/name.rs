@@ -38,7 +38,7 @@ pub async fn moved_sources(client: &Client, directories: &[FileName]) -> Vec<Str
         return lines;
     }
 
-    for status in Mirrors::list(&client.tree()).await.unwrap_or_default() {
+    for status in Mirrors::list(client.tree()).await.unwrap_or_default() {
         let Some(path) = &status.directory else { continue };
         let is_source = status.mirror.is_some() && status.target().is_none();
         let is_moved = directories.iter().any(|directory| {
@@ -49,8 +49,8 @@ pub async fn moved_sources(client: &Client, directories: &[FileName]) -> Vec<Str
         if is_source && is_moved {
             lines.push(
                 advice!(
-                    "{path} is the source of a mirror, which stops while the path differs from \
-                     the one that it was set up for; see {} at the other site",
+                    "{path} is the source of a mirror, which stops while the path differs from the \
+                     one that it was set up for; see {} at the other site",
                     "mirror status"
                 )
                 .to_string(),

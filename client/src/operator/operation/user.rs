@@ -83,8 +83,7 @@ pub async fn plan_addition<'c>(
         match client.users().add_with_settings(name, home.clone(), settings).await {
             Err(error @ ClientError::Refused(Refusal::Mirror(MirrorRefusal::ReadOnly))) => {
                 return Err(Failure::from(error).hint(advice!(
-                    "create the home directory at the mirror's source first, or use {:#} or \
-                         {:#}",
+                    "create the home directory at the mirror's source first, or use {:#} or {:#}",
                     "--home",
                     "--no-home"
                 )));
@@ -137,7 +136,7 @@ pub async fn allow_first_buckets(
     buckets: u32,
 ) -> Result<String, Failure> {
     let set = ShellCommand::dfs("users set").operand(name).option("--buckets", buckets.to_string());
-    let hint = format!("finish with `{set}`");
+    let hint = advice!("finish with {}", set);
     allow_buckets(client, name, 0, buckets).await.map_err(|failure| failure.hint(hint))
 }
 

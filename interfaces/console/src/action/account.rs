@@ -133,8 +133,8 @@ pub async fn invite(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = &call.viewer.name;
     form.begin("Connect a computer", Route::Account);
     form.explain("An invitation lets one computer use the command line and mount your files. It replaces your previous invitation.");
-    let command = ShellCommand::dfs("invite user").operand(name);
-    if form.submit("Create invitation", command)? == Consent::Missing {
+    let invite = ShellCommand::dfs("invite user").operand(name);
+    if form.submit("Create invitation", invite)? == Consent::Missing {
         return Ok(Outcome::ShowForm);
     }
 

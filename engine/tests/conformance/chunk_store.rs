@@ -94,14 +94,16 @@ const SIZES: [u32; 15] = [
 /// # Panics
 /// The store breaks a guarantee.
 pub async fn run(mut make: impl FnMut(InitialData) -> Place) {
-    let store = open(make(InitialData::Fresh)).await;
+    let place = make(InitialData::Fresh);
+    let scope = place.scope.clone();
+    let (store, index) = open_watched(place).await;
     a_new_store_is_empty(&store);
     chunks_of_any_size_are_read_as_they_were_written(&store).await;
     a_record_is_never_replaced(&store).await;
     a_chunk_has_one_writer_at_a_time(&store).await;
     an_abandoned_write_leaves_nothing(&store).await;
     what_does_not_fit_is_refused(&store).await;
-    writers_do_not_mix(&store).await;
+    writers_do_not_mix(&store, scope).await;
     reads_return_the_requested_range(&store).await;
     held_chunks_of_a_group_are_listed(&store).await;
     a_store_belongs_to_one_cluster(&store).await;
@@ -124,20 +126,21 @@ pub async fn run(mut make: impl FnMut(InitialData) -> Place) {
         held_chunks_of_a_group_are_listed(&store).await;
         store
     };
-    close(store).await;
-    let store = assert_unchanged(open(make(InitialData::Same)).await).await;
+    close(store, index).await;
+    let (store, index) = open_watched(make(InitialData::Same)).await;
+    let store = assert_unchanged(store).await;
 
     // Add one more chunk, with a number that no test above uses.
     put(&store, chunk(90), Epoch(1), &content(90, 5000)).await.unwrap();
     let load = store.load();
-    close(store).await;
+    close(store, index).await;
 
     // A store without its index rebuilds the index from the segments.
-    let store = open(make(InitialData::WithoutIndex)).await;
+    let (store, index) = open_watched(make(InitialData::WithoutIndex)).await;
     assert_eq!(store.load().chunk_count, load.chunk_count);
     assert_eq!(get(&store, chunk(90), Epoch(1)).await.unwrap(), content(90, 5000));
     a_held_chunk_is_not_written_again(&store).await;
-    close(store).await;
+    close(store, index).await;
 }
 
 /// Returns a different chunk id for each number. Four consecutive numbers belong to the same file.
@@ -192,12 +195,14 @@ pub async fn try_open(place: Place) -> Result<ChunkStore, StoreError> {
 pub async fn open_with(place: Place, settings: StoreSettings) -> Result<ChunkStore, StoreError> {
     let Place { scope, disk, index, entropy, is_encrypted } = place;
     let reports = ReportOutbox::default();
+    let key_entropy = entropy.clone();
     let store =
         ChunkStore::open(OpenStore { scope: &scope, disk, index, entropy, reports, settings })
             .await?;
 
     if is_encrypted {
-        store.join(ClusterId(5).into(), StoreKey([1; 32]), Some(new_data_key(&store))).await?;
+        let wrapped_key = new_data_key(&store, &key_entropy);
+        store.join(ClusterId(5).into(), StoreKey([1; 32]), Some(wrapped_key)).await?;
         store.unlock(data_key(&store));
     }
     Ok(store)
@@ -209,8 +214,8 @@ fn data_key_owner(store: &ChunkStore) -> DataKeyOwner {
 
 /// Draws and wraps a data key for `store`, as the leader does.
 #[must_use]
-pub fn new_data_key(store: &ChunkStore) -> WrappedKey {
-    data_key_owner(store).new_data_key(&WRAPPING_KEY, &store.stored.entropy)
+pub fn new_data_key(store: &ChunkStore, entropy: &Entropy) -> WrappedKey {
+    data_key_owner(store).new_data_key(&WRAPPING_KEY, entropy)
 }
 
 /// Unwraps the data key of `store`, as the leader does.
@@ -280,8 +285,22 @@ pub async fn get(store: &ChunkStore, chunk: ChunkId, epoch: Epoch) -> Result<Vec
     Ok(bytes)
 }
 
+/// A store's index, and the number of its owners other than the store.
+struct WatchedIndex {
+    index: Arc<dyn KeyValue>,
+    other_owners: usize,
+}
+
+/// Opens a chunk store, and returns it with the index that [`close`] waits for.
+async fn open_watched(place: Place) -> (ChunkStore, WatchedIndex) {
+    // The clone takes the place of the reference that moves into the store.
+    let other_owners = Arc::strong_count(&place.index);
+    let index = place.index.clone();
+    (open(place).await, WatchedIndex { index, other_owners })
+}
+
 /// Closes the store, checks that it refuses requests, and waits until it releases its index.
-async fn close(store: ChunkStore) {
+async fn close(store: ChunkStore, WatchedIndex { index, other_owners }: WatchedIndex) {
     store.close().await;
     assert_eq!(store.read(chunk(0), Epoch(1)).await.err(), Some(StoreError::Stopping));
     assert_eq!(store.begin_write(chunk(0), Epoch(7), 1).await.err(), Some(StoreError::Stopping));
@@ -290,11 +309,10 @@ async fn close(store: ChunkStore) {
     store.close().await;
 
     // A busy background task keeps the index open until it notices that the store was dropped.
-    let stored = Arc::clone(&store.stored);
     drop(store);
 
     let release = async {
-        while Arc::strong_count(&stored) > 1 {
+        while Arc::strong_count(&index) > other_owners {
             sleep(Duration::from_millis(1)).await;
         }
     };
@@ -440,8 +458,8 @@ async fn what_does_not_fit_is_refused(store: &ChunkStore) {
 }
 
 /// Sixteen chunks of different sizes are written concurrently, and each reads back intact.
-async fn writers_do_not_mix(store: &ChunkStore) {
-    let scope = Scope::current().unwrap_or_else(|| store.stored.scope.clone());
+async fn writers_do_not_mix(store: &ChunkStore, store_scope: Scope) {
+    let scope = Scope::current().unwrap_or(store_scope);
 
     // Chunk numbers 40 to 55 are still unused. Each chunk is about 30 KB larger than the last.
     let tasks: Vec<_> = (40..56)

@@ -131,7 +131,8 @@ async fn a_store_without_its_key_recovers_and_deletes_but_neither_reads_nor_writ
 async fn a_store_never_changes_its_data_key_and_a_plain_one_gets_none() {
     let world = World::production("test");
     let join = async |store: &ChunkStore| {
-        store.join(ClusterId(5).into(), StoreKey([1; 32]), Some(new_data_key(store))).await
+        let key = new_data_key(store, &world.entropy);
+        store.join(ClusterId(5).into(), StoreKey([1; 32]), Some(key)).await
     };
 
     let store = open(Machine::with_encryption(true).place(&world)).await;

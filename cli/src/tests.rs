@@ -1,5 +1,6 @@
 //! Tests that concern all commands.
 
+mod advice;
 mod command_manual;
 mod json_manual;
 

@@ -13,7 +13,7 @@ use dfs_client::cluster::ClusterFile;
 use dfs_client::diagnosis::EXPIRY_WARNING;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::{remaining, utc};
-use dfs_client::{ClientError, ShellCommand, local_file};
+use dfs_client::{Advice, ClientError, ShellCommand, advice, local_file};
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::types::time::WallTime;
 use dfs_transport::authority::{Authority, AuthorityError, CertificateSummary, describe};
@@ -30,9 +30,15 @@ use std::time::Duration;
 pub const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates that expire within this time are renewed by [`CertificateDirectory::complete`].
 const RENEW_BEFORE: Duration = DAY;
+
 /// The advice for an authority that has expired or expires soon.
-const NEW_AUTHORITY: &str = "create a new authority with `dfs-cli certs ca`, reissue all \
-                             certificates and restart all nodes";
+fn new_authority() -> Advice {
+    advice!(
+        "create a new authority with {}, reissue all certificates and restart all nodes",
+        "certs ca"
+    )
+}
+
 /// The subdirectory that archives issued certificates.
 const ISSUED: &str = "issued";
 /// Client name in the client certificate of a local cluster.
@@ -101,8 +107,8 @@ impl CertificateDirectory {
                 FailureKind::NotFound,
                 format_args!("there is no certificate authority in {directory}"),
             )
-            .hint(format_args!(
-                "create one with `{}`",
+            .hint(advice!(
+                "create one with {}",
                 ShellCommand::dfs("certs ca").option("--dir", &self.path)
             )));
         }
@@ -309,7 +315,7 @@ fn authority_warning(expires: WallTime, now: WallTime) -> Option<String> {
     }
 
     let state = if expires <= now { "expired at" } else { "is valid only until" };
-    Some(format!("the authority's certificate {state} {} UTC; {NEW_AUTHORITY}", utc(expires)))
+    Some(format!("the authority's certificate {state} {} UTC; {}", utc(expires), new_authority()))
 }
 
 /// Returns a summary of the certificate in a PEM file or a cluster file.

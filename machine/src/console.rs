@@ -2,6 +2,7 @@
 
 use crate::directory::MachineDirectory;
 use crate::file::MachineFile;
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::types::id::Role;
 use dfs_nodes::settings::GatewaySettings;
@@ -20,7 +21,7 @@ pub async fn set_address(
             FailureKind::NotFound,
             "the console needs a gateway, and this machine has none",
         )
-        .hint("add both with `dfs-cli invite gateway | dfs-cli join - --console`"));
+        .hint(advice!("add both with `{:#} | {:#}`", "invite gateway", "join - --console")));
     };
 
     let old_address =

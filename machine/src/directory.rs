@@ -9,18 +9,18 @@
 //!
 //! Commands write `machine.toml` last, so files left by an interrupted command have no effect.
 
-use super::file::{FORMAT, HEADING, MachineFile, MachineNode};
+use super::file::{FORMAT, MachineFile, MachineNode, heading};
 use super::lock::LockFile;
 use super::privileges::{Owner, Privileges, user_name};
 use crate::system::Lock;
 use crate::system::{Linux, System};
 use crate::{Program, format, local, route};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientError, ClientSettings, ShellCommand, local_file};
+use dfs_client::{Client, ClientError, ClientSettings, ShellCommand, advice, local_file};
 use dfs_core::types::id::ClusterId;
 use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
 use dfs_transport::identity::Identity;
-use dfs_transport::key::{OwnKey, certificates_pem};
+use dfs_transport::key::{OwnPrivateKey, certificates_pem};
 use dfs_transport::small_file;
 use dfs_transport::world::World;
 use std::fmt::Display;
@@ -232,7 +232,7 @@ impl MachineDirectory {
                 FailureKind::Refused,
                 "this machine left its cluster and rejoined in the meantime",
             )
-            .hint("see `dfs-cli disks list` before you repeat this command"));
+            .hint(advice!("see {} before you repeat this command", "disks list")));
         }
 
         Ok((lock, file))
@@ -284,7 +284,7 @@ impl MachineDirectory {
         if self.system.has(&self.path(INITIALISING)) {
             return Err(Failure::new(
                 FailureKind::NotFound,
-                "`dfs-cli init` has not finished on this machine",
+                advice!("{} has not finished on this machine", "init"),
             )
             .hint("run it again"));
         }
@@ -299,7 +299,7 @@ impl MachineDirectory {
 
         let text =
             toml::to_string(file).map_err(|error| Failure::new(FailureKind::Usage, error))?;
-        self.system.replace(&self.path(FILE), format!("{HEADING}{text}").as_bytes(), 0o644)
+        self.system.replace(&self.path(FILE), format!("{}{text}", heading()).as_bytes(), 0o644)
     }
 
     /// Changes `machine.toml` under the lock. Skips the lock if `change` has no effect.
@@ -384,12 +384,12 @@ impl MachineDirectory {
     }
 
     /// Reads the private key with this name. Returns `None` if there is none.
-    pub fn key(&self, name: impl Display) -> Result<Option<OwnKey>, Failure> {
-        read_key(&*self.system, &self.path(format!("{name}.key")))
+    pub fn key(&self, name: impl Display) -> Result<Option<OwnPrivateKey>, Failure> {
+        read_private_key(&*self.system, &self.path(format!("{name}.key")))
     }
 
     /// Stores a private key under this name, with mode 0600.
-    pub fn write_key(&self, name: impl Display, key: OwnKey) -> Result<(), Failure> {
+    pub fn write_private_key(&self, name: impl Display, key: OwnPrivateKey) -> Result<(), Failure> {
         self.system.replace(&self.path(format!("{name}.key")), key.to_pem().as_bytes(), 0o600)
     }
 
@@ -408,9 +408,10 @@ impl MachineDirectory {
         let key = self.path(format!("{name}.key"));
 
         self.system.identity(&self.path("ca.pem"), &certificate, &key).map_err(|error| {
-            Failure::new(FailureKind::LocalFile, error).hint(
-                "`dfs-cli certs renew --recovery-key FILE` recreates the keys and certificates",
-            )
+            Failure::new(FailureKind::LocalFile, error).hint(advice!(
+                "{} recreates the keys and certificates",
+                "certs renew --recovery-key FILE"
+            ))
         })
     }
 
@@ -468,10 +469,13 @@ fn create_private_directory(path: &Path, owner: Owner) -> Result<(), Failure> {
 }
 
 /// Reads a file with a private key. Returns `None` if it does not exist.
-pub fn read_key(system: &dyn System, path: &Path) -> Result<Option<OwnKey>, Failure> {
+pub fn read_private_key(
+    system: &dyn System,
+    path: &Path,
+) -> Result<Option<OwnPrivateKey>, Failure> {
     let Some(text) = read_text(system, path)? else { return Ok(None) };
 
-    let key = OwnKey::from_pem(&text).ok_or_else(|| {
+    let key = OwnPrivateKey::from_pem(&text).ok_or_else(|| {
         Failure::new(FailureKind::LocalFile, format!("{} is damaged", path.display()))
             .hint("move it elsewhere and try again")
     })?;
@@ -528,8 +532,10 @@ fn not_joined(path: &Path) -> Failure {
             path.join(FILE).display()
         ),
     )
-    .hint(
-        "create a cluster with `dfs-cli init`, or join one with `dfs-cli join`; if the file is \
-         lost, each data disk has a copy",
-    )
+    .hint(advice!(
+        "create a cluster with {}, or join one with {}; if the file is lost, each data disk has a \
+         copy",
+        "init",
+        "join"
+    ))
 }

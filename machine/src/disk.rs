@@ -10,6 +10,7 @@ use super::privileges::Privileges;
 use crate::directory::MachineDirectory;
 use crate::route::{ROOT, Route};
 use crate::system::System;
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::types::unit::ByteCount;
 use std::ffi::OsString;
@@ -171,16 +172,19 @@ impl NewDirectory {
                 |label| format!("the data of {label}"),
             );
             let restore_advice = if system.has(&path.join(FILE)) {
-                ". If this machine has forgotten that node, restore machine.toml from there, and \
-                 run `dfs-cli certs renew --recovery-key FILE`"
+                advice!(
+                    ". If this machine has forgotten that node, restore machine.toml from there, \
+                     and run {}",
+                    "certs renew --recovery-key FILE"
+                )
             } else {
-                ""
+                advice!("")
             };
             Err(Failure::new(
                 FailureKind::AlreadyExists,
                 format_args!("{path_text} is not empty: it contains {content}"),
             )
-            .hint(format_args!("choose an empty directory; nothing was deleted{restore_advice}")))
+            .hint(advice!("choose an empty directory; nothing was deleted{}", restore_advice)))
         })
     }
 

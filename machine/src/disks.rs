@@ -10,7 +10,7 @@ use crate::retirement::retire;
 use crate::{network, original, probe, serve};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::words;
-use dfs_client::{Client, ClusterNodes};
+use dfs_client::{Client, ClusterNodes, advice};
 use dfs_core::placement::class::DiskClass;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_transport::world::World;
@@ -93,7 +93,7 @@ impl DiskChoice {
                 FailureKind::NotFound,
                 format_args!("{argument} is not one of this machine's disks"),
             )
-            .hint("see `dfs-cli disks list`")
+            .hint(advice!("see {}", "disks list"))
         })
     }
 }
@@ -206,7 +206,7 @@ pub async fn set_class(
             FailureKind::Usage,
             format_args!("{} is not a storage node, so it has no class", node.name),
         )
-        .hint("see `dfs-cli disks list`"));
+        .hint(advice!("see {}", "disks list")));
     };
 
     for entry in file.nodes.iter_mut().filter(|entry| entry.name == node.name) {
@@ -239,7 +239,7 @@ pub async fn remove(
             FailureKind::Usage,
             format_args!("{} is not a storage node", node.name),
         )
-        .hint("`dfs-cli leave` removes it along with its machine"));
+        .hint(advice!("{} removes it along with its machine", "leave")));
     }
 
     // Refuse to run on a cloned machine, which would remove the original machine's node.

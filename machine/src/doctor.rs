@@ -14,6 +14,7 @@ pub use health::check as check_health;
 pub use system::check as check_system;
 
 use dfs_client::failure::Failure;
+use dfs_client::{Advice, advice};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt::Display;
@@ -21,9 +22,14 @@ use std::fmt::Display;
 const SEE_LOG: &str = "see the log: journalctl -u dfs";
 
 /// The fix for a revoked key of this machine.
-const REPLACE_KEYS: &str = "if the machine was removed, run `dfs-cli leave --force`; otherwise \
-                            stop the service, move the revoked .key files out of its directory, \
-                            and run `dfs-cli certs renew --recovery-key FILE`";
+fn replace_keys() -> Advice {
+    advice!(
+        "if the machine was removed, run {}; otherwise stop the service, move the revoked .key \
+         files out of its directory, and run {}",
+        "leave --force",
+        "certs renew --recovery-key FILE"
+    )
+}
 
 /// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -70,6 +76,6 @@ impl Finding {
 
     /// Reports an error as a problem. The fix is the error's hint, or else to read the log.
     fn failure(check: &'static str, failure: Failure) -> Finding {
-        Finding::problem(check, failure.message, failure.hint.unwrap_or_else(|| SEE_LOG.to_owned()))
+        Finding::problem(check, failure.message, failure.hint.unwrap_or_else(|| SEE_LOG.into()))
     }
 }

@@ -4,7 +4,7 @@ use crate::Notes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::span;
 use dfs_client::report::words::repair_advice;
-use dfs_client::{Client, DrainProgress, ShellCommand};
+use dfs_client::{Client, DrainProgress, ShellCommand, advice};
 use dfs_core::model::WaitReason;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::unit::{ByteCount, count};
@@ -130,9 +130,9 @@ fn stuck_files(reason: WaitReason, progress: &DrainProgress) -> String {
 
     let files: String = progress.files.iter().map(|file| format!("\n  {file}")).collect();
     let loss_advice = if progress.left.unavailable > 0 {
-        "\nif they are permanently lost, see `dfs-cli abandon --help`"
+        advice!("\nif they are permanently lost, see {}", "abandon --help")
     } else {
-        ""
+        advice!("")
     };
     format!(": {}. Affected files include:{files}{loss_advice}", repair_advice(reason))
 }

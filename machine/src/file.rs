@@ -4,6 +4,7 @@
 //! directory.
 
 use super::label::DiskLabel;
+use dfs_client::{Advice, advice};
 use dfs_core::placement::class::DiskClass;
 use dfs_core::types::id::{ClusterId, NodeName, Role};
 use dfs_core::types::unit::ByteCount;
@@ -19,14 +20,22 @@ pub const RESERVE: &str = "reserve_bytes";
 const DISK_CLASS: &str = "disk_class";
 /// The version of `machine.toml` and of the machine's directory.
 pub const FORMAT: u32 = 1;
-/// The first lines of the file.
-pub const HEADING: &str = "\
-# What `dfs-cli serve` runs on this machine. `dfs-cli disks` changes the nodes.
-# You can add the settings of `dfs-cli node --help` to the tables `settings.metadata`, \
+
+/// Returns the first lines of the file.
+pub fn heading() -> Advice {
+    advice!(
+        "\
+# What {} runs on this machine. {} changes the nodes.
+# You can add the settings of {} to the tables `settings.metadata`, \
                            `settings.storage` and `settings.gateway`, and change
 # zone and rack. They apply when the service restarts. Other comments are not kept.
 
-";
+",
+        "serve",
+        "disks",
+        "node --help"
+    )
+}
 
 /// The contents of `machine.toml`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

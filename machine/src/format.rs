@@ -5,6 +5,7 @@
 
 use crate::directory::FILE;
 use crate::system::System;
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::format::{LevelRange, UnsupportedLevel};
 use dfs_core::types::id::NodeName;
@@ -108,7 +109,7 @@ pub fn check_backup(backup: &BackupSource, path: &Path, levels: LevelRange) -> R
 
     Err(match directory_level::unsupported_level(&cause) {
         Some(unsupported) => refusal(path, unsupported)
-            .hint("run `dfs-cli meta recover` with the release that wrote the backup"),
+            .hint(advice!("run {} with the release that wrote the backup", "meta recover")),
         None => Failure::local_file("read", path, &cause),
     })
 }

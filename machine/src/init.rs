@@ -15,16 +15,15 @@ use crate::join::GatewayOptions;
 use crate::local::LocalPlace;
 use crate::node::environment::with_node;
 use crate::recovery_key::RecoveryKey;
-use dfs_client::Client;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{ClientSettings, Identity, local_file};
+use dfs_client::{Client, ClientSettings, Identity, advice, local_file};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{ClusterId, NodeId, NodeName, Role};
 use dfs_core::wire::metadata::InvitedRole;
 use dfs_nodes::InitialiseCluster;
 use dfs_nodes::settings::NodeSettings;
-use dfs_transport::key::OwnKey;
+use dfs_transport::key::OwnPrivateKey;
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -118,7 +117,7 @@ impl Founding {
             return Err(failure);
         }
 
-        let key = OwnKey::generate(world);
+        let key = OwnPrivateKey::generate(world);
         let admin = root.admin_identity(world, &self.admin, key)?;
         // Once the cluster runs, register the administrator's key by renewing its certificate, and
         // tie the key to this host.
@@ -258,9 +257,11 @@ fn check_no_cluster(directory: &MachineDirectory) -> Result<Option<Vec<u8>>, Fai
         && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists())
     {
         let message = format!("{} already belongs to a cluster", directory.root().display());
-        return Err(Failure::new(FailureKind::AlreadyExists, message).hint(
-            "see `dfs-cli disks list`; `dfs-cli leave` removes the machine from its cluster",
-        ));
+        return Err(Failure::new(FailureKind::AlreadyExists, message).hint(advice!(
+            "see {}; {} removes the machine from its cluster",
+            "disks list",
+            "leave"
+        )));
     }
 
     Ok(interrupted_root)
@@ -297,10 +298,10 @@ async fn create_cluster(
     // The cluster cannot issue certificates yet, so sign the first node's certificate with the
     // recovery key (`root`). Also store the node's key under its temporary name, so that the join
     // below reuses it.
-    let node_key = OwnKey::generate(world);
+    let node_key = OwnPrivateKey::generate(world);
     directory.remove_identity(HOST)?;
-    directory.write_key(Enrolment::pending_name(Role::Metadata, 0), node_key)?;
-    directory.write_key(FIRST, node_key)?;
+    directory.write_private_key(Enrolment::pending_name(Role::Metadata, 0), node_key)?;
+    directory.write_private_key(FIRST, node_key)?;
     directory.write_certificate(FIRST, &root.certify(world, &FIRST.into(), node_key)?)?;
     directory.write_certificate("ca", &[root.root()])?;
 

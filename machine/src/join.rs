@@ -1,16 +1,16 @@
 //! Joins a cluster with an invitation, as a machine or as a user.
 
 use crate::Notes;
-use crate::directory::{MachineDirectory, host_in, read_key};
+use crate::directory::{MachineDirectory, host_in, read_private_key};
 use crate::disk::NamedPath;
 use crate::enrolment::{Enrolment, HostOptions, Waivers};
 use crate::file::MachineFile;
 use crate::local::LocalPlace;
 use crate::startable::{check_distinct, probe_port};
 use dfs_client::cluster::ClusterFile;
-use dfs_client::failure::{Failure, FailureKind, NEW_INVITATION, SET_CLOCK};
+use dfs_client::failure::{Failure, FailureKind, SET_CLOCK, new_invitation};
 use dfs_client::report::moment::utc;
-use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, local_file};
+use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, advice, local_file};
 use dfs_core::health::{ServiceLayout, ServiceMargin};
 use dfs_core::limit::JOIN_CLOCK_DIFFERENCE_MAX_MS;
 use dfs_core::model::refusal::Refusal;
@@ -21,7 +21,7 @@ use dfs_nodes::{TlsCertificate, TlsFiles};
 use dfs_transport::address::HostAddress;
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::IdentityPart;
-use dfs_transport::key::OwnKey;
+use dfs_transport::key::OwnPrivateKey;
 use dfs_transport::peers::{CertificateFault, UnreachableReason};
 use dfs_transport::world::World;
 use std::net::SocketAddr;
@@ -81,7 +81,7 @@ impl Joining {
                     file.cluster
                 );
                 return Err(Failure::new(FailureKind::AlreadyExists, message)
-                    .hint("run `dfs-cli leave` first, or use another --dir"));
+                    .hint(advice!("run {} first, or use another --dir", "leave")));
             }
 
             self.host.check_same(file)?;
@@ -116,7 +116,7 @@ impl Joining {
                 FailureKind::AlreadyExists,
                 "this machine already has a metadata node",
             )
-            .hint("add disks with `dfs-cli disks add`"));
+            .hint(advice!("add disks with {}", "disks add")));
         }
 
         let enrolment = self.plan(Enrolment::new(directory, file), &invitation.role)?;
@@ -266,9 +266,9 @@ async fn join_with_new_key(
     world: &World,
     client: &Client,
     key_path: &Path,
-) -> Result<(OwnKey, Joined), Failure> {
-    let stored_key = read_key(&crate::system::Linux, key_path)?;
-    let key = stored_key.unwrap_or_else(|| OwnKey::generate(world));
+) -> Result<(OwnPrivateKey, Joined), Failure> {
+    let stored_key = read_private_key(&crate::system::Linux, key_path)?;
+    let key = stored_key.unwrap_or_else(|| OwnPrivateKey::generate(world));
     local_file::replace(key_path, key.to_pem().as_bytes(), 0o600)?;
 
     // A user joins without a host name and without nodes.
@@ -361,7 +361,7 @@ impl GatewayOptions {
 pub(crate) fn existing_client_key(
     path: &Path,
     invitation: &Invitation,
-) -> Result<Option<OwnKey>, Failure> {
+) -> Result<Option<OwnPrivateKey>, Failure> {
     if path.symlink_metadata().is_err() {
         return Ok(None);
     }
@@ -375,7 +375,11 @@ pub(crate) fn existing_client_key(
     };
     let is_same_cluster = file.cluster == Some(invitation.cluster);
     if is_same_cluster && role == invitation.role {
-        return Ok(file.key.read(IdentityPart::Key).ok().and_then(|pem| OwnKey::from_pem(&pem)));
+        return Ok(file
+            .key
+            .read(IdentityPart::Key)
+            .ok()
+            .and_then(|pem| OwnPrivateKey::from_pem(&pem)));
     }
 
     let owner = if is_same_cluster { role.to_string() } else { "another cluster".to_owned() };
@@ -417,7 +421,7 @@ fn check_validity_period(world: &World, invitation: &Invitation) -> Result<(), F
             utc(now)
         );
         return Err(Failure::new(FailureKind::Denied, message)
-            .hint(format_args!("set the clock if it is wrong; otherwise {NEW_INVITATION}")));
+            .hint(advice!("set the clock if it is wrong; otherwise {}", new_invitation())));
     }
 
     Ok(())
@@ -443,34 +447,39 @@ fn explain_connect_error(error: ClientError, invitation: &Invitation) -> Failure
 
     let (kind, message, hint) = match reason {
         UnreachableReason::OwnCertificate(CertificateFault::Expired) => {
-            (FailureKind::Denied, "the invitation has expired".to_owned(), NEW_INVITATION)
+            (FailureKind::Denied, "the invitation has expired".to_owned(), new_invitation())
         }
         UnreachableReason::OwnCertificate(CertificateFault::Superseded) => (
             FailureKind::Denied,
             "the invitation was created before `certs rotate`".to_owned(),
-            NEW_INVITATION,
+            new_invitation(),
         ),
         UnreachableReason::PeerCertificate(CertificateFault::UnknownAuthority)
         | UnreachableReason::Hello(Refusal::WrongCluster) => (
             FailureKind::Refused,
             format!("the invitation is for a different cluster from the one at {addresses}"),
-            NEW_INVITATION,
+            new_invitation(),
         ),
         UnreachableReason::UnknownHost => (
             FailureKind::Unavailable,
             format!("cannot resolve {addresses}"),
-            "check this machine's DNS settings",
+            advice!("check this machine's DNS settings"),
         ),
         UnreachableReason::Silent if let Some(address_warning) = address_warning => (
             FailureKind::Unavailable,
             format!("no response from {addresses}; {address_warning}"),
-            "if that machine advertised the wrong address, run `dfs-cli set-address` there, and \
-             create a new invitation; otherwise check its service and its firewall",
+            advice!(
+                "if that machine advertised the wrong address, run {} there, and create a new \
+                 invitation; otherwise check its service and its firewall",
+                "set-address"
+            ),
         ),
         UnreachableReason::Silent => (
             FailureKind::Unavailable,
             format!("no response from {addresses}"),
-            "check that the service is running there and that its firewall allows incoming UDP",
+            advice!(
+                "check that the service is running there and that its firewall allows incoming UDP"
+            ),
         ),
         _ => return error.into(),
     };

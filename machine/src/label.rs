@@ -7,6 +7,7 @@
 use super::file::text;
 use crate::system::System;
 use dfs_client::failure::Failure;
+use dfs_client::{Advice, advice};
 use dfs_core::types::id::{ClusterId, NodeName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -20,8 +21,13 @@ const SETTLED: &str = "NODE";
 const SEPARATOR: &str = " of the cluster ";
 
 /// What to do about a directory that has the label of another node.
-pub const MOUNT_ADVICE: &str = "mount each disk at the directory that `dfs-cli disks list` shows \
-                                for its node; do not wipe or replace any of them";
+pub fn mount_advice() -> Advice {
+    advice!(
+        "mount each disk at the directory that {} shows for its node; do not wipe or replace any \
+         of them",
+        "disks list"
+    )
+}
 
 /// Identifies the node that owns a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

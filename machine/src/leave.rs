@@ -7,7 +7,7 @@ use crate::format;
 use crate::retirement::{Removal, Retirement, retire};
 use crate::{original, serve};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientError, ShellCommand};
+use dfs_client::{Client, ClientError, ShellCommand, advice};
 use dfs_core::health::Majority;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeId, NodeName, Role};
@@ -155,9 +155,10 @@ async fn check_can_leave(client: &Client, file: &MachineFile) -> Result<Option<N
             FailureKind::Denied,
             "this machine's key was revoked, so it cannot check that its data has moved",
         )
-        .hint(format_args!(
-            "add --force when `dfs-cli nodes` no longer lists it; an administrator can use \
-             `drain` and `nodes remove` with {}",
+        .hint(advice!(
+            "add --force when {} no longer lists it; an administrator can use `drain` and `nodes \
+             remove` with {:#}",
+            "nodes",
             ShellCommand::of_option("--host", file.name.to_string())
         )),
         error => error.into(),
@@ -188,14 +189,14 @@ async fn remove_host(
 ) -> Result<(), Failure> {
     if let Some(node) = member {
         client.admin().remove_metadata_node(node.id).await.map_err(|error| {
-            Failure::from(error).hint(
-                "the storage nodes have already been removed; see `dfs-cli status`, and run this \
-                 again",
-            )
+            Failure::from(error).hint(advice!(
+                "the storage nodes have already been removed; see {}, and run this again",
+                "status"
+            ))
         })?;
-        directory.note(format_args!(
-            "removed {node}; it knew the signing key, so an administrator should run `dfs-cli \
-             certs rotate`"
+        directory.note(advice!(
+            "removed {node}; it knew the signing key, so an administrator should run {}",
+            "certs rotate"
         ));
     }
 
@@ -221,10 +222,10 @@ fn check_majority(
 ) -> Result<(), Failure> {
     if members.len() == 1 {
         Err(Failure::new(FailureKind::Refused, format_args!("{node} is the only metadata node"))
-            .hint(
-                "add another with `dfs-cli invite metadata` first; --force abandons the whole \
-                 cluster",
-            ))
+            .hint(advice!(
+                "add another with {} first; --force abandons the whole cluster",
+                "invite metadata"
+            )))
     } else if !Majority::after_removal(members, node.id, excused).holds() {
         Err(Failure::new(
             FailureKind::Refused,

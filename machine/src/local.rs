@@ -14,6 +14,7 @@ mod process;
 
 pub use process::Process;
 
+use dfs_client::PROGRAM;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file;
 use dfs_core::types::id::Role;
@@ -93,7 +94,7 @@ pub(crate) fn start(home: &Path, arguments: &[OsString]) -> io::Result<Child> {
 /// The child gets its own process group, so Ctrl-C on the terminal does not reach it.
 pub fn spawn(command: &mut Command, home: &Path) -> io::Result<Child> {
     let log = log_file::open(&home.join(LOG))?;
-    command.arg0("dfs-cli").process_group(0).current_dir(home).stdin(Stdio::null());
+    command.arg0(PROGRAM).process_group(0).current_dir(home).stdin(Stdio::null());
     let mut child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
 
     // Write the pid file, unless the child has already exited.

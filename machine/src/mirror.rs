@@ -19,7 +19,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::mirror_name;
 use dfs_client::{
     Client, ClientError, ClientSettings, FileName, InodeId, Invitation, MirrorError, MirrorJob,
-    MirrorRunner, Mirrors, RoundLimits, RoundProgress, SourceVersions, TargetOptions,
+    MirrorRunner, Mirrors, RoundLimits, RoundProgress, SourceVersions, TargetOptions, advice,
 };
 use dfs_core::limit::MIRROR_REPORT_INTERVAL_MS;
 use dfs_core::wire::metadata::{InvitedRole, MirrorRefusal, MirrorRole, MirrorStatus, MirrorWork};
@@ -194,7 +194,7 @@ impl<'m> MachineMirror<'m> {
     ) -> Result<InvitedSource, Failure> {
         let wrong_invitation = |cause: &str| {
             Failure::new(FailureKind::Usage, cause)
-                .hint("use the line that `dfs-cli mirror allow` printed at the other site")
+                .hint(advice!("use the line that {} printed at the other site", "mirror allow"))
         };
         let InvitedRole::User(user) = &invitation.role else {
             return Err(wrong_invitation("this invitation is not for a mirror"));
@@ -224,14 +224,14 @@ impl<'m> MachineMirror<'m> {
 
         self.join(invitation, &path).await.map_err(|failure| match failure.kind {
             FailureKind::Denied => {
-                failure.hint("`dfs-cli mirror allow` at the other site prints a new one")
+                failure.hint(advice!("{} at the other site prints a new one", "mirror allow"))
             }
             _ => failure,
         })?;
 
         // List the source directories that this user may mirror.
         let client = Client::from_file(self.world, &path, ClientSettings::default())?;
-        let mut candidates = client.tree().mirrors().await.map_err(MirrorError::Source)?;
+        let mut candidates = Mirrors::list(client.tree()).await.map_err(MirrorError::Source)?;
         candidates.retain(|status| {
             let role = status.mirror.as_ref().map(|mirror| &mirror.role);
             matches!(role, Some(MirrorRole::Source(source)) if source.users.contains(user))
@@ -282,7 +282,7 @@ impl<'m> MachineMirror<'m> {
     ) -> Result<(), MirrorError> {
         let name = source.status.directory.as_ref().and_then(|name| FileName::new(name).ok());
         self.mirrors().add(&source.client.mirrors(name), options).await?;
-        self.store_keys(source).await.map_err(|failure| MirrorError::Caller(failure.into()))
+        self.store_key_pairs(source).await.map_err(|failure| MirrorError::Caller(failure.into()))
     }
 
     /// Fails if the mirror would store the files of a new, encrypted source as plain text.
@@ -309,7 +309,7 @@ impl<'m> MachineMirror<'m> {
 
         self.mirrors().resync(source.as_ref().map(|source| &source.status), versions).await?;
         match source {
-            Some(source) => self.store_keys(source).await,
+            Some(source) => self.store_key_pairs(source).await,
             None => Ok(()),
         }
     }
@@ -318,7 +318,7 @@ impl<'m> MachineMirror<'m> {
     ///
     /// The source's client file exists already, and is renamed. The target's is created by joining
     /// with a single-use invitation.
-    async fn store_keys(&self, source: InvitedSource) -> Result<(), Failure> {
+    async fn store_key_pairs(&self, source: InvitedSource) -> Result<(), Failure> {
         source.client.close().await;
 
         let status = self.mirrors().show().await?;

@@ -7,6 +7,7 @@ use super::label::DiskLabel;
 use super::space::DiskSpace;
 use crate::format;
 use crate::system::{FileSystem, Linux, System};
+use dfs_client::PROGRAM;
 use dfs_client::failure::plain;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -73,7 +74,7 @@ pub async fn test(directory: &Path, expected: Option<DiskLabel>, time: Duration)
             serde_json::to_string(&ProbeRequest { directory: directory.into(), expected })?;
         let mut command = Command::new("/proc/self/exe");
         command
-            .arg0("dfs-cli")
+            .arg0(PROGRAM)
             .args(["doctor", "--probe", &request])
             .stdin(Stdio::null())
             .kill_on_drop(true);

@@ -16,6 +16,7 @@ use crate::recovery_key::RecoveryKey;
 use crate::system::{Linux, Lock};
 use crate::{Program, format, network};
 use administrator::AdministratorSigner;
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::operator::survey::{Doubt, Survey};
 use dfs_core::types::id::{ClusterId, NodeId, NodeName, Role};
@@ -186,7 +187,9 @@ impl Recovery {
 
         report.unfinished = match issuer_result {
             Ok(()) => save_result.err(),
-            Err(failure) => Some(failure.hint("start the service, and run `dfs-cli certs rotate`")),
+            Err(failure) => {
+                Some(failure.hint(advice!("start the service, and run {}", "certs rotate")))
+            }
         };
         Ok(report)
     }
@@ -210,9 +213,11 @@ impl Recovery {
             client.close().await;
             if let Ok(Ok(_)) = reply {
                 return Err(Failure::new(FailureKind::Refused, "the cluster has a leader").hint(
-                    "see `dfs-cli status`; to replace its metadata, stop the service on every \
-                     machine with a metadata node, rename that node's directory, and start the \
-                     service again",
+                    advice!(
+                        "see {}; to replace its metadata, stop the service on every machine with a \
+                         metadata node, rename that node's directory, and start the service again",
+                        "status"
+                    ),
                 ));
             }
         }
@@ -383,28 +388,28 @@ fn explain(error: RecoveryError, settings: &NodeSettings) -> NotRecovered {
 
     let hint = match error {
         RecoveryError::Undecided(doubt, survey) => return NotRecovered::Undecided(doubt, survey),
-        RecoveryError::Nothing => {
+        RecoveryError::Nothing => advice!(
             "start the storage nodes, and name one with --storage IP:PORT (usually port 7002); or \
              specify a backup file with --from"
-        }
-        RecoveryError::NeedsKey | RecoveryError::Encrypted => "add --recovery-key FILE",
-        RecoveryError::WrongKey => "use the one that `dfs-cli init` wrote for this cluster",
-        RecoveryError::NotEmpty | RecoveryError::Outdated | RecoveryError::Incomplete => &format!(
-            "to restore a backup, rename {}, keep it, and run this command again",
-            settings.data.display()
         ),
-        RecoveryError::OtherRuns(_) => {
+        RecoveryError::NeedsKey | RecoveryError::Encrypted => advice!("add --recovery-key FILE"),
+        RecoveryError::WrongKey => advice!("use the one that {} wrote for this cluster", "init"),
+        RecoveryError::NotEmpty | RecoveryError::Outdated | RecoveryError::Incomplete => advice!(
+            "to restore a backup, rename {}, keep it, and run this command again",
+            settings.data.display().to_string()
+        ),
+        RecoveryError::OtherRuns(_) => advice!(
             "if most metadata nodes have kept their disks, start them all instead; otherwise run \
              this command on that node's machine, or rename its data directory if it is outdated"
-        }
-        RecoveryError::Silent(_) => {
+        ),
+        RecoveryError::Silent(_) => advice!(
             "if their disks are permanently lost, list them with --lost; otherwise start them"
-        }
-        RecoveryError::Backup(BackupDefect::Damaged { intact_until: Some(index), .. }) => &format!(
+        ),
+        RecoveryError::Backup(BackupDefect::Damaged { intact_until: Some(index), .. }) => advice!(
             "omit --from to search the storage nodes; otherwise --until {index} restores the \
              intact part"
         ),
-        RecoveryError::Backup(_) | RecoveryError::OtherCluster => "use another backup",
+        RecoveryError::Backup(_) | RecoveryError::OtherCluster => advice!("use another backup"),
         RecoveryError::BackupFormat(_)
         | RecoveryError::Download(_)
         | RecoveryError::Open(_)

@@ -8,7 +8,7 @@ use super::file::MachineFile;
 use crate::Notes;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientError, ClientSettings, local_file};
+use dfs_client::{Client, ClientError, ClientSettings, advice, local_file};
 use dfs_core::model::PrivateKey;
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::refusal::Refusal;
@@ -17,7 +17,7 @@ use dfs_core::wire::metadata::{CertificateChain, KeyHolder, SetIssuer};
 use dfs_transport::address::HostAddress;
 use dfs_transport::authority::{Authority, describe};
 use dfs_transport::identity::{Identity, IdentityPart};
-use dfs_transport::key::OwnKey;
+use dfs_transport::key::OwnPrivateKey;
 use dfs_transport::key::certificates_pem;
 use dfs_transport::world::World;
 use std::path::Path;
@@ -106,7 +106,7 @@ impl RecoveryKey {
         &self,
         world: &World,
         holder: &KeyHolder,
-        key: OwnKey,
+        key: OwnPrivateKey,
     ) -> Result<CertificateChain, Failure> {
         self.0
             .certify(holder, key.public(), world.wall_clock.now())
@@ -118,7 +118,7 @@ impl RecoveryKey {
         &self,
         world: &World,
         name: &str,
-        key: OwnKey,
+        key: OwnPrivateKey,
         seeds: Vec<HostAddress>,
     ) -> Result<Client, Failure> {
         Ok(Client::new(
@@ -152,7 +152,7 @@ impl RecoveryKey {
             return Err(crate::client_file::exists(path));
         }
 
-        let key = OwnKey::generate(world);
+        let key = OwnPrivateKey::generate(world);
         let client = self.admin(world, name, key, seeds.clone())?;
         let leadership = client.admin().who_leads().await.map_err(|error| match error {
             // The key is new, so `Revoked` means that the user was removed.
@@ -180,7 +180,7 @@ impl RecoveryKey {
         &self,
         world: &World,
         name: &str,
-        key: OwnKey,
+        key: OwnPrivateKey,
     ) -> Result<Identity, Failure> {
         let holder = KeyHolder { role: Role::Admin, name: name.to_owned(), host: None };
         Ok(Identity::from_parts(&self.root(), self.certify(world, &holder, key)?, key)
@@ -194,7 +194,7 @@ impl RecoveryKey {
         if is_own {
             Ok(())
         } else {
-            Err(wrong_cluster().hint("use the one that `dfs-cli init` wrote"))
+            Err(wrong_cluster().hint(advice!("use the one that {} wrote", "init")))
         }
     }
 
@@ -219,10 +219,11 @@ impl RecoveryKey {
             .filter_map(read_certificate)
             .any(|certificate| certificate.domain != self.0.domain())
         {
-            return Err(wrong_cluster().hint(format_args!(
-                "use the one that `dfs-cli init` wrote; if an earlier run used the wrong key, \
-                 move the .pem files out of {}",
-                directory.root().display()
+            return Err(wrong_cluster().hint(advice!(
+                "use the one that {} wrote; if an earlier run used the wrong key, move the .pem \
+                 files out of {}",
+                "init",
+                directory.root().display().to_string()
             )));
         }
 
@@ -233,8 +234,8 @@ impl RecoveryKey {
         let nodes =
             file.nodes.iter().map(|node| (node.name.to_string(), node.name.role, node.name.id.0));
         for (stem, role, number) in nodes.chain([(HOST.to_owned(), Role::Host, file.id)]) {
-            let key = directory.key(&stem)?.unwrap_or_else(|| OwnKey::generate(world));
-            directory.write_key(&stem, key)?;
+            let key = directory.key(&stem)?.unwrap_or_else(|| OwnPrivateKey::generate(world));
+            directory.write_private_key(&stem, key)?;
 
             let holder =
                 KeyHolder { role, name: number.to_string(), host: Some(file.name.clone()) };
@@ -247,7 +248,7 @@ impl RecoveryKey {
 /// Returns the error for a recovery key that belongs to another cluster.
 fn wrong_cluster() -> Failure {
     Failure::new(FailureKind::Usage, "this is the recovery key of another cluster")
-        .hint("use the one that `dfs-cli init` wrote for this cluster")
+        .hint(advice!("use the one that {} wrote for this cluster", "init"))
 }
 
 fn failed(error: impl std::fmt::Display) -> Failure {

@@ -5,13 +5,13 @@ use crate::disk::{NamedPath, NewDirectory};
 use crate::disks::DiskChoice;
 use crate::encryption::{self, Exposure};
 use crate::file::{MachineFile, MachineNode};
-use crate::label::{DiskLabel, MOUNT_ADVICE};
+use crate::label::{DiskLabel, mount_advice};
 use crate::mount_point;
 use crate::retirement::{REGISTER_TIMEOUT, RETRY, check_unused, registration_timeout};
 use crate::system::Lock;
 use crate::system::System;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClusterNodes};
+use dfs_client::{Client, ClusterNodes, advice};
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::{Health, StorageNodeInfo};
 use dfs_transport::world::World;
@@ -61,7 +61,7 @@ impl Replacement {
                 FailureKind::Refused,
                 format_args!("another command replaced or removed {name}"),
             )
-            .hint("see `dfs-cli disks list`"));
+            .hint(advice!("see {}", "disks list")));
         };
         let (disk, mut warnings) = self.check_disk(directory, &file, old_node)?;
 
@@ -186,7 +186,7 @@ impl Replacement {
                     FailureKind::AlreadyExists,
                     format_args!("{path_text} holds the disk of {}", label.node),
                 )
-                .hint(MOUNT_ADVICE))
+                .hint(mount_advice()))
             }
             Some(label)
                 if self.keep_data && label == own_label && own_label.node.role == Role::Storage =>
@@ -293,10 +293,11 @@ async fn check_old_disk_unneeded(
             FailureKind::Refused,
             format_args!("the disk of {node} still works"),
         )
-        .hint(
-            "use `dfs-cli disks add` and `dfs-cli disks remove`, which keep all copies; or add \
-             --force",
-        ));
+        .hint(advice!(
+            "use {} and {}, which keep all copies; or add --force",
+            "disks add",
+            "disks remove"
+        )));
     }
 
     // Count the chunks that no other live node has. The per-file callback is not needed, so it is

@@ -9,7 +9,7 @@ use crate::system::Lock;
 use crate::{drain, label};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::blocking;
-use dfs_client::{Client, ClientError};
+use dfs_client::{Client, ClientError, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::NodeMode;
@@ -153,10 +153,10 @@ pub fn registration_timeout(node: NodeName) -> Failure {
             "{node} has not registered, but it is running or another command is removing it"
         ),
     )
-    .hint(
-        "see `dfs-cli doctor`; if the node hangs, restart the service without its disk, and run \
-         this again",
-    )
+    .hint(advice!(
+        "see {}; if the node hangs, restart the service without its disk, and run this again",
+        "doctor"
+    ))
 }
 
 /// Fails if a node that the cluster does not know has already used its disk.

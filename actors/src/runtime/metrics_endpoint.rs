@@ -44,7 +44,7 @@ const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub type RenderMetrics = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>;
 
 /// A function that returns the targets for Prometheus, or the reason why there are none.
-pub type RenderTargets = Arc<dyn Fn() -> Result<String, &'static str> + Send + Sync>;
+pub type RenderTargets = Arc<dyn Fn() -> Result<String, String> + Send + Sync>;
 
 /// The slot of the [`MetricsActor`], which receives no messages.
 pub type MetricsSlot = ActorSlot<()>;

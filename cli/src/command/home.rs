@@ -2,7 +2,7 @@
 
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::{RemotePath, S3_SCHEME};
-use dfs_client::{Client, NameBytes, ShellCommand};
+use dfs_client::{Client, NameBytes, ShellCommand, advice};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
@@ -20,12 +20,12 @@ pub async fn suggest_home(
     let Some(home) = home_instead_of(client, &name).await else { return outcome };
 
     let mut hint = match command_in_home(path, &name, &home) {
-        Some(command) => format!("to use your home directory, run `{command}`"),
-        None => format!("to use your home directory, give a name that begins with {home}/"),
+        Some(command) => advice!("to use your home directory, run {}", command),
+        None => advice!("to use your home directory, give a name that begins with {home}/"),
     };
     // A user who named a place may have meant it, so keep the advice for that.
     if let (Some(_), Some(advice)) = (&path.name, &failure.hint) {
-        hint = format!("{hint}; {advice}");
+        hint = advice!("{}; {}", hint, advice.clone());
     }
     outcome.map_err(|failure| failure.hint(hint))
 }
@@ -72,5 +72,5 @@ fn command_in_home(path: &RemotePath, name: &[u8], home: &[u8]) -> Option<ShellC
         [] if name.is_empty() => words.push(NameBytes::concat(&[home, b"/"])),
         _ => return None,
     }
-    Some(words.into_iter().fold(ShellCommand::new("dfs-cli"), ShellCommand::word))
+    Some(words.into_iter().fold(ShellCommand::dfs(""), ShellCommand::word))
 }

@@ -2,6 +2,7 @@
 
 use crate::command::build;
 use clap::Args;
+use dfs_client::advice;
 use dfs_client::failure::{CHECK_CLUSTER, Failure, FailureKind};
 use dfs_core::types::unit::ByteCount;
 use dfs_machine::directory::{DEFAULT, FILE, MachineDirectory, is_service_stopped, start_command};
@@ -40,10 +41,13 @@ impl MachineArgs {
             Err(_) => "you have no client file for any cluster",
         };
 
-        Some(Failure::new(FailureKind::NotFound, message).hint(
-            "run `dfs-cli invite admin NAME` (or `invite user NAME`) where `dfs-cli init` was run, \
-             then `dfs-cli join INVITATION` here; or pass a client file with --cluster",
-        ))
+        Some(Failure::new(FailureKind::NotFound, message).hint(advice!(
+            "run {} (or `invite user NAME`) where {} was run, then {} here; or pass a client file \
+             with --cluster",
+            "invite admin NAME",
+            "init",
+            "join INVITATION"
+        )))
     }
 
     /// Advises starting this machine's service, if it is stopped and the cluster is unavailable.
@@ -53,14 +57,15 @@ impl MachineArgs {
             return failure;
         }
 
-        let mut hint = format!(
-            "this machine's service is not running: start it with `{}`",
+        let hint = advice!(
+            "this machine's service is not running: start it with {}",
             start_command(&path)
         );
-        if let Some(other_hint) = failure.hint.as_deref().filter(|hint| *hint != CHECK_CLUSTER) {
-            hint = format!("{other_hint}; {hint}");
+        if failure.hint == Some(CHECK_CLUSTER.into()) {
+            failure.hint(hint)
+        } else {
+            failure.add_hint(hint)
         }
-        failure.hint(hint)
     }
 
     /// Opens the existing directory with this machine's settings and keys.

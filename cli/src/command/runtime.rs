@@ -2,6 +2,7 @@
 
 use crate::view::output::note;
 use dfs_client::Client;
+use dfs_client::PROGRAM;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_machine::interrupt::Interrupt;
 use dfs_transport::world::World;
@@ -58,7 +59,7 @@ pub fn run<T>(command: impl AsyncFnOnce(World) -> Result<T, Failure>) -> Result<
 /// Runs a command in a new runtime until it completes or one of its background tasks fails.
 fn run_boxed<T>(command: Command<'_, T>) -> Result<T, Failure> {
     block_on(async {
-        let world = World::production("dfs-cli");
+        let world = World::production(PROGRAM);
         let scope = world.scope.clone();
 
         // Poll the command first, so that it can report a failed task in its own words.

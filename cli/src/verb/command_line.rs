@@ -3,13 +3,14 @@
 use crate::verb::{Verb, help, synonyms};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser};
-use dfs_client::ShellCommand;
 use dfs_client::naming::cluster_name::ClusterName;
+use dfs_client::{PROGRAM, ShellCommand, advice};
 use std::ffi::OsString;
 
 /// A fault-tolerant distributed file system.
 #[derive(Debug, Parser)]
-#[command(name = "dfs-cli", arg_required_else_help = true, max_term_width = 100, after_help = after_help())]
+#[command(name = PROGRAM, arg_required_else_help = true, max_term_width = 100)]
+#[command(after_help = after_help())]
 #[command(version = crate::command::build::version())]
 pub struct CommandLine {
     #[command(subcommand)]
@@ -95,23 +96,28 @@ fn without_bad_tips(mut error: clap::Error) -> clap::Error {
 /// Shows the syntax if the user guessed a subcommand or a positional value, as in `quota set a 1T`.
 fn with_syntax_tip(mut error: clap::Error, verb: Option<&OsString>) -> clap::Error {
     let tip = match verb.and_then(|verb| verb.to_str()) {
-        Some("quota") => super::file::quota::SYNTAX,
-        Some("replication") => "to set the number of copies: dfs-cli replication NAME --copies 3",
-        Some("grant") => "to grant access: dfs-cli grant DIRECTORY --user NAME --allow read",
-        Some("revoke") => "to revoke access: dfs-cli revoke DIRECTORY --user NAME",
-        Some("grants") => "to see who has access: dfs-cli grants NAME",
+        Some("quota") => super::file::quota::syntax(),
+        Some("replication") => {
+            advice!("to set the number of copies: {:#}", "replication NAME --copies 3")
+        }
+        Some("grant") => {
+            advice!("to grant access: {:#}", "grant DIRECTORY --user NAME --allow read")
+        }
+        Some("revoke") => advice!("to revoke access: {:#}", "revoke DIRECTORY --user NAME"),
+        Some("grants") => advice!("to see who has access: {:#}", "grants NAME"),
         _ => return error,
     };
 
     if error.kind() == ErrorKind::UnknownArgument && error.get(ContextKind::Suggested).is_none() {
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+        error
+            .insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.to_string().into()]));
     }
     error
 }
 
 /// Returns the end of the top-level help: examples and exit codes.
 fn after_help() -> String {
-    let examples = "\
+    const EXAMPLES: &str = "\
 Examples:
   dfs-cli cluster up -d                     start a local cluster
   dfs-cli put photo.jpg photos/             upload a file
@@ -120,7 +126,7 @@ Examples:
   dfs-cli cluster down                      stop the cluster
 
 ";
-    examples.to_owned() + &crate::command::exit::help()
+    EXAMPLES.to_owned() + &crate::command::exit::help()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use crate::verb::command_line::CommandLine;
 use crate::view::output::print_bytes;
 use clap::{Args, CommandFactory};
 use clap_complete::env::{CompleteEnv, Shells};
+use dfs_client::PROGRAM;
 use dfs_client::failure::{Failure, FailureKind};
 
 const EXAMPLES: &str = "\
@@ -20,7 +21,6 @@ Examples:
 
 Completion also covers cluster names, node names and paths in the cluster.";
 
-const PROGRAM: &str = "dfs-cli";
 /// The environment variable with which a shell script requests completions.
 const VARIABLE: &str = "COMPLETE";
 /// Our own completion scripts, by shell.

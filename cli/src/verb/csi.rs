@@ -4,6 +4,7 @@ mod setup;
 
 use crate::command::runtime;
 use clap::{Args, Subcommand};
+use dfs_client::PROGRAM;
 use dfs_client::World;
 use dfs_client::failure::Failure;
 use dfs_csi::{Controller, Mounter, NodePlugin, Secret};
@@ -92,7 +93,7 @@ impl CsiArgs {
             CsiVerb::Mounter { part: options, volumes_dir } => {
                 run_component(async |world, interrupt| {
                     let program = std::env::current_exe()
-                        .map_err(|cause| Failure::local_file("find", "dfs-cli".as_ref(), &cause))?;
+                        .map_err(|cause| Failure::local_file("find", PROGRAM.as_ref(), &cause))?;
                     let mounter = Mounter::new(options.secret(world)?, program, volumes_dir)?;
                     until_signal(interrupt, mounter.serve(&options.socket)).await?;
 

@@ -41,8 +41,9 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
                 let scheme =
                     if settings.contains_key("tls_certificate") { "https" } else { "http" };
                 note(format_args!(
-                    "  {:<width$} {scheme}://{address}  (to sign in: dfs-cli users password NAME)",
-                    "console"
+                    "  {:<width$} {scheme}://{address}  (to sign in: {})",
+                    "console",
+                    ShellCommand::dfs("users password NAME")
                 ));
             }
             continue;

@@ -4,7 +4,7 @@ use crate::view::omission::note_omissions;
 use crate::view::output::{Format, JsonLines, note};
 use crate::view::progress::SharedProgress;
 use crate::view::table::count;
-use dfs_client::failure::{Failure, FailureKind, TRY_SALVAGE};
+use dfs_client::failure::{Failure, FailureKind, try_salvage};
 use dfs_client::report::{LostRangeReport, Omissions, TransferReport, TransferTotalsReport};
 use dfs_client::{FileInfo, LostRange, NameBytes};
 use dfs_core::types::id::InodeId;
@@ -249,7 +249,7 @@ impl TransferTotals {
 
         let message = format!("{} of {file_count} files were not {}", self.failed, self.past_verb);
         let has_damage = self.kinds.contains(&FailureKind::Integrity);
-        let hint = if has_damage { TRY_SALVAGE } else { "the reasons are listed above" };
+        let hint = if has_damage { try_salvage() } else { "the reasons are listed above".into() };
         Err(Failure::new(kind, message).hint(hint))
     }
 }

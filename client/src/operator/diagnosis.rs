@@ -12,6 +12,7 @@ mod reported;
 use crate::files::error::ClientError;
 use dfs_core::health;
 use dfs_core::limit::CLIENT_CLOCK_AHEAD_MAX_MS;
+use dfs_core::types::advice::Advice;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::types::time::WallTime;
@@ -64,7 +65,7 @@ pub struct Problem {
     /// What is wrong.
     pub message: String,
     /// What to do. If there is a command, the advice ends with the step that the command performs.
-    pub advice: String,
+    pub advice: Advice,
     /// A command line to copy, such as `dfs-cli fsck --unavailable`.
     pub command: Option<ShellCommand>,
 }
@@ -109,7 +110,7 @@ impl Diagnosis {
     ) -> Diagnosis {
         let mut problem = leaderless::explain(leadership, responding);
         if let Some(node) = full_node {
-            problem.advice = reported::free_member_disk(node);
+            problem.advice = reported::free_member_disk(node).into();
             problem.command = None;
         }
         Diagnosis::new(vec![problem])
@@ -119,9 +120,9 @@ impl Diagnosis {
     #[must_use]
     pub fn unreachable(error: &ClientError) -> Diagnosis {
         let advice = if error.is_metadata_disk_full() {
-            reported::free_member_disk("the node")
+            reported::free_member_disk("the node").into()
         } else {
-            reported::START_MEMBERS.to_owned()
+            reported::START_MEMBERS.into()
         };
 
         Diagnosis::new(vec![Problem {

@@ -13,13 +13,13 @@ mod snapshot;
 mod unfinished;
 
 pub use advice::{
-    CHECK_CLUSTER, NEW_INVITATION, SET_CLOCK, TRY_SALVAGE, USE_CLUSTER_RELEASE, of_directory,
-    of_upload, where_to_look,
+    CHECK_CLUSTER, SET_CLOCK, USE_CLUSTER_RELEASE, new_invitation, of_directory, of_upload,
+    try_salvage, where_to_look,
 };
 pub(super) use boundary::of_crossing;
 pub use mirror::of_mirror;
 pub use node::no_such_node;
-pub use unfinished::{FINISH_FILE, check_copy, check_finished};
+pub use unfinished::{check_copy, check_finished, finish_file};
 
 use crate::files::error::ClientError;
 use dfs_core::types::advice::Advice;
@@ -95,6 +95,15 @@ impl Failure {
         let text = hint.to_string();
         let hint = if text.contains('\n') { one_line(&text).into() } else { hint };
         Failure { hint: Some(hint), ..self }
+    }
+
+    /// Appends advice to any that the failure has.
+    #[must_use]
+    pub fn add_hint(mut self, hint: impl Into<Advice>) -> Failure {
+        match self.hint.take() {
+            Some(first) => self.hint(dfs_core::advice!("{}; {}", first, hint)),
+            None => self.hint(hint),
+        }
     }
 
     /// The failure of a command that the user interrupted, such as with Ctrl-C.

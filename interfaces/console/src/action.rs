@@ -14,11 +14,10 @@ use crate::form::{Consent, Form, FormError, Inputs, Outcome};
 use crate::route::Link;
 use crate::server::Site;
 use crate::session::Viewer;
-use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::operation::PlannedChange;
 use dfs_client::s3::{Endpoint, discover};
-use dfs_client::{Client, WallTime};
+use dfs_client::{Client, WallTime, advice};
 use std::fmt::Display;
 
 type ActionResult = Result<Outcome, FormError>;

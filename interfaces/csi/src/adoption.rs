@@ -6,7 +6,7 @@ use crate::grpc::Status;
 use crate::label;
 use crate::secret::Secret;
 use crate::site;
-use dfs_client::{Client, ClientError, ErrorKind, FileName, FileTarget, InodeId, Right};
+use dfs_client::{Client, ClientError, ErrorKind, FileName, FileTarget, InodeId, Right, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{DirectoryInfo, KEPT_ROOTS_DIRECTORY, ListEntry, ListLevel, Quota};
 use futures_util::future::join_all;
@@ -94,8 +94,12 @@ async fn search(client: &Client, directory: &FileName) -> Result<u32, ClientErro
 
     if !requests.is_empty() {
         tracing::warn!(
-            "stopped searching {directory} for volumes, so some may have no size limit; move \
-             other data out of it and run `dfs-cli csi setup` again"
+            "{}",
+            advice!(
+                "stopped searching {directory} for volumes, so some may have no size limit; move \
+                 other data out of it and run {} again",
+                "csi setup"
+            )
         );
     }
     Ok(visited_entries)

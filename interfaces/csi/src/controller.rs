@@ -20,7 +20,7 @@ use crate::tree;
 use crate::volume_id::{SnapshotId, VolumeId, plain_name};
 use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientError, ErrorKind, FileName, SnapshotError};
+use dfs_client::{Client, ClientError, ErrorKind, FileName, SnapshotError, advice};
 use dfs_core::model::IfNotEmpty;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::unit::ByteCount;
@@ -185,7 +185,7 @@ impl Controller {
         let volume = VolumeId::parse(&request.volume_id)?;
         if volume.is_static() {
             return Err(Code::INVALID_ARGUMENT
-                .because("the size of a static volume is set with `dfs-cli quota`"));
+                .because(advice!("the size of a static volume is set with {}", "quota")));
         }
 
         let _guard = self.running.try_lock(&volume.directory)?;
@@ -289,7 +289,7 @@ async fn free_snapshots_name(client: &Client, volume: &FileName) -> Result<(), S
             Ok(client.tree().remove_directory(path, IfNotEmpty::Fail, Some(info.inode)).await?)
         }
         Some(_) => Err(Code::FAILED_PRECONDITION
-            .because(format_args!("snapshots need the name {path}; rename it with `dfs-cli mv`"))),
+            .because(advice!("snapshots need the name {path}; rename it with {}", "mv"))),
     }
 }
 

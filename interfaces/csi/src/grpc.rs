@@ -7,8 +7,8 @@
 
 use crate::message::Method;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use dfs_client::ClientError;
 use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::{ClientError, advice};
 use dfs_transport::world::Scope;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -81,7 +81,7 @@ impl From<Failure> for Status {
             FailureKind::Unavailable => Code::UNAVAILABLE
                 .because(format_args!("the storage cluster is unavailable: {message}")),
             FailureKind::Denied => Code::PERMISSION_DENIED
-                .because(format_args!("{message}; check the Secrets from `dfs-cli csi setup`")),
+                .because(advice!("{message}; check the Secrets from {}", "csi setup")),
             FailureKind::Usage => Code::INVALID_ARGUMENT.because(message),
             FailureKind::NotFound => Code::NOT_FOUND.because(message),
             FailureKind::AlreadyExists => Code::ALREADY_EXISTS.because(message),

@@ -9,7 +9,7 @@ use crate::volume_id::digest;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::Failure;
 use dfs_client::report::moment::{remaining, utc};
-use dfs_client::{Client, ClientError, ClientSettings, Identity, World, local_file};
+use dfs_client::{Client, ClientError, ClientSettings, Identity, World, advice, local_file};
 use dfs_transport::identity::IdentityPart::{Authority, Certificate, Key};
 use dfs_transport::lock::Mutex;
 use dfs_transport::small_file;
@@ -88,8 +88,9 @@ impl Secret {
     /// Returns the path of the driver's writable copy of the Secret, and a client that uses it.
     pub(crate) fn open(&self) -> Result<(PathBuf, Client), Status> {
         self.try_open().map_err(|failure| {
-            Code::FAILED_PRECONDITION.because(format_args!(
-                "the driver's Secret is invalid: {failure}; apply the output of `dfs-cli csi setup`"
+            Code::FAILED_PRECONDITION.because(advice!(
+                "the driver's Secret is invalid: {failure}; apply the output of {}",
+                "csi setup"
             ))
         })
     }
@@ -168,8 +169,11 @@ impl Secret {
             && !secret.addresses.iter().all(|address| copy.addresses.contains(address))
         {
             tracing::warn!(
-                "the Secret lists a former metadata node; apply the output of `dfs-cli csi setup` \
-                 again"
+                "{}",
+                advice!(
+                    "the Secret lists a former metadata node; apply the output of {} again",
+                    "csi setup"
+                )
             );
         }
     }
@@ -184,9 +188,9 @@ impl Secret {
             && remaining(identity.expires(), self.world.wall_clock.now()) < EXPIRY_WARNING
         {
             tracing::warn!(
-                "the certificate in the Secret is valid until {} UTC; apply the output of \
-                 `dfs-cli csi setup` again",
-                utc(identity.expires())
+                "the certificate in the Secret is valid until {} UTC; {}",
+                utc(identity.expires()),
+                advice!("apply the output of {} again", "csi setup")
             );
         }
     }

@@ -8,8 +8,7 @@
 //! goes to the log.
 
 use crate::overload::slow_down;
-use dfs_client::{ClientError, TransferFailure};
-use dfs_client::{advice, explain_refusal};
+use dfs_client::{ClientError, TransferFailure, advice, explain_refusal};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::InvalidName;
 use dfs_core::wire::metadata::{BucketRefusal, SignOnRefusal, SnapshotRefusal};

@@ -5,6 +5,8 @@
 
 use crate::Notes;
 use crate::certificate::{CertificateDirectory, DAY, is_root_of};
+use dfs_client::PROGRAM;
+
 use dfs_client::cluster::{ClusterFile, Pem};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::rfc3339;
@@ -136,9 +138,10 @@ impl PreparedClientFile {
             toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
         let text = format!(
             "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n# \
-             Use it with `dfs-cli … --cluster FILE`, or give it a name with `dfs-cli cluster add \
-             NAME FILE`.\n{values}",
-            summary.name, summary.key
+             Use it with `{PROGRAM} … --cluster FILE`, or give it a name with `{}`.\n{values}",
+            summary.name,
+            summary.key,
+            ShellCommand::dfs("cluster add NAME FILE")
         );
         local_file::replace(&file.path, text.as_bytes(), 0o600)?;
 

@@ -1,6 +1,6 @@
 //! Checks the service, and the network path between this machine and the cluster.
 
-use super::{Finding, REPLACE_KEYS, disk, gateway, nodes};
+use super::{Finding, disk, gateway, nodes, replace_keys};
 use crate::directory::{HOST, MachineDirectory, start_command};
 use crate::file::MachineFile;
 use crate::network::PORT_DEFAULT;
@@ -9,7 +9,7 @@ use dfs_client::diagnosis::EXPIRY_WARNING;
 use dfs_client::failure::{Failure, FailureKind, SET_CLOCK};
 use dfs_client::report::moment::{span_ms, utc};
 use dfs_client::report::words::names;
-use dfs_client::{Client, ClientError, Identity, ShellCommand};
+use dfs_client::{Client, ClientError, Identity, ShellCommand, advice};
 use dfs_core::limit::JOIN_CLOCK_DIFFERENCE_MAX_MS;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeName, Role};
@@ -104,7 +104,7 @@ pub async fn check_machine(
                 findings.push(check_certificate(
                     world,
                     first_to_expire,
-                    "dfs-cli certs renew --recovery-key FILE",
+                    &ShellCommand::dfs("certs renew --recovery-key FILE").to_string(),
                 ));
             }
             check_connection(world, &client, Some((directory, &file)), findings).await;
@@ -178,10 +178,9 @@ async fn check_connection(
     let (directory, machine) = machine.unzip();
     let ports_advice = machine
         .map_or_default(|file| format!("; this machine needs {}", network::ports_to_open(file)));
-    let address_advice = machine.map_or(
-        "",
-        |_| "; if their addresses have changed, run `dfs-cli set-address --metadata ADDRESS`",
-    );
+    let address_advice = machine.map_or_default(|_| {
+        advice!("; if their addresses have changed, run {}", "set-address --metadata ADDRESS")
+    });
 
     let leadership = match client.admin().who_leads().await {
         Ok(leadership) => leadership,
@@ -189,7 +188,7 @@ async fn check_connection(
             return findings.push(Finding::problem(
                 "cluster",
                 "it has revoked host.key",
-                REPLACE_KEYS,
+                replace_keys(),
             ));
         }
         Err(error @ ClientError::Refused(Refusal::Revoked)) => {
@@ -210,7 +209,7 @@ async fn check_connection(
         findings.push(Finding::problem(
             "cluster",
             "it has no leader",
-            "start a majority of the metadata nodes; see `dfs-cli status`",
+            advice!("start a majority of the metadata nodes; see {}", "status"),
         ));
         return findings.push(check_outbound_ports(client, &nodes).await);
     };

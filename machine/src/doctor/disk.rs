@@ -2,11 +2,11 @@
 
 use super::Finding;
 use crate::disk::check_not_device;
-use crate::label::{DiskLabel, MOUNT_ADVICE};
+use crate::label::{DiskLabel, mount_advice};
 use crate::probe::DiskCondition;
 use crate::{format, mount_point, probe};
-use dfs_client::ShellCommand;
 use dfs_client::report::moment::span;
+use dfs_client::{ShellCommand, advice};
 use dfs_core::types::id::Role;
 use dfs_core::types::unit::ByteCount;
 use std::path::Path;
@@ -52,9 +52,11 @@ pub async fn check(
 
             return match space.check(path, reserve) {
                 Err(failure) => Finding::failure("disk", failure),
-                Ok(Some(warning)) => {
-                    Finding::warning("disk", warning, "add a disk; `dfs-cli df` shows the space")
-                }
+                Ok(Some(warning)) => Finding::warning(
+                    "disk",
+                    warning,
+                    advice!("add a disk; {} shows the space", "df"),
+                ),
                 Ok(None) if mount_point::is_system_disk(&crate::system::Linux, device, machine) => {
                     Finding::warning(
                         "disk",
@@ -70,7 +72,7 @@ pub async fn check(
             format!("mount its disk; if that is lost, {replace_advice}"),
         ),
         DiskCondition::OfOtherNode(other) => {
-            (format!("{path_text} holds the disk of {other}"), MOUNT_ADVICE.to_owned())
+            (format!("{path_text} holds the disk of {other}"), mount_advice().to_string())
         }
         DiskCondition::OfEarlierRelease => {
             return Finding::failure("disk", format::earlier_release(path));

@@ -1,6 +1,6 @@
 //! Checks a gateway that runs on this machine.
 
-use super::{Finding, REPLACE_KEYS, SEE_LOG};
+use super::{Finding, SEE_LOG, replace_keys};
 use crate::directory::MachineDirectory;
 use crate::file::{MachineFile, MachineNode};
 use dfs_client::failure::{Failure, plain};
@@ -44,7 +44,7 @@ pub async fn check(
         return Ok(Finding::problem(
             "nodes",
             format_args!("the cluster has revoked {name}.key"),
-            REPLACE_KEYS,
+            replace_keys(),
         ));
     }
 

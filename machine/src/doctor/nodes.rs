@@ -3,7 +3,7 @@
 use super::{Finding, SEE_LOG};
 use dfs_client::failure::Failure;
 use dfs_client::report::words::{member_role, names, storage_state};
-use dfs_client::{ClientError, ClusterNodes};
+use dfs_client::{ClientError, ClusterNodes, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::Health;
@@ -18,7 +18,7 @@ pub fn check(listing: Result<ClusterNodes, ClientError>, own_nodes: &[NodeName])
             let lacks_right = matches!(error, ClientError::Refused(Refusal::NotObserver { .. }));
             let Failure { message, hint, .. } = error.into();
             let finding = if lacks_right { Finding::warning } else { Finding::problem };
-            let fix = hint.unwrap_or_else(|| "see `dfs-cli status`".to_owned());
+            let fix = hint.unwrap_or_else(|| advice!("see {}", "status"));
             return vec![finding(
                 "nodes",
                 format!("the storage nodes were not checked: {message}"),
@@ -44,7 +44,7 @@ pub fn check(listing: Result<ClusterNodes, ClientError>, own_nodes: &[NodeName])
         .collect();
     if !offline_nodes.is_empty() {
         let text = format!("not alive, and so not checked: {}", names(&offline_nodes));
-        findings.push(Finding::warning("nodes", text, "see `dfs-cli status`"));
+        findings.push(Finding::warning("nodes", text, advice!("see {}", "status")));
     }
     findings
 }
@@ -54,7 +54,11 @@ fn fault(cluster_nodes: &ClusterNodes, node: NodeName) -> Option<Finding> {
     let problem =
         |state: &str| Some(Finding::problem("nodes", format_args!("{node}: {state}"), SEE_LOG));
     let warning = |state: &str| {
-        Some(Finding::warning("nodes", format_args!("{node}: {state}"), "see `dfs-cli status`"))
+        Some(Finding::warning(
+            "nodes",
+            format_args!("{node}: {state}"),
+            advice!("see {}", "status"),
+        ))
     };
 
     if node.role == Role::Metadata {

@@ -1,6 +1,7 @@
 //! Checks the kernel's features and the resource limits.
 
 use super::Finding;
+use dfs_client::advice;
 use dfs_client::failure::plain;
 use dfs_core::types::unit::ByteCount;
 use dfs_transport::world::production::SOCKET_BUFFER_BYTES;
@@ -96,7 +97,7 @@ fn fuse() -> Finding {
     match File::options().read(true).write(true).open("/dev/fuse") {
         Err(cause) => Finding::warning(
             "fuse",
-            format_args!("`dfs-cli mount` cannot open /dev/fuse: {}", plain(&cause)),
+            advice!("{} cannot open /dev/fuse: {}", "mount", plain(&cause)),
             "run `modprobe fuse`; in a container, pass the device through",
         ),
         Ok(_) if !has_helper && !geteuid().is_root() => Finding::warning(
@@ -104,6 +105,6 @@ fn fuse() -> Finding {
             "only root can mount, because fusermount3 is missing",
             "install the fuse3 package",
         ),
-        Ok(_) => Finding::ok("fuse", "`dfs-cli mount` can use FUSE"),
+        Ok(_) => Finding::ok("fuse", advice!("{} can use FUSE", "mount")),
     }
 }

@@ -1,6 +1,7 @@
 //! The background tasks that belong to a server's process, and not to one of its actors. They
 //! restart after a panic.
 
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::types::task::TaskName;
 use dfs_nodes::fault::NodeFault;
@@ -42,7 +43,11 @@ pub(super) fn inject_faults_on_signal(
                 // The file holds the fault's number as a single byte.
                 let number = std::fs::read(&path).unwrap_or_default();
                 let fault = NodeFault::ALL.into_iter().find(|fault| number == [*fault as u8]);
-                tracing::warn!(?fault, "`dfs-cli chaos` changed the injected fault on this node");
+                tracing::warn!(
+                    ?fault,
+                    "{}",
+                    advice!("{} changed the injected fault on this node", "chaos")
+                );
                 set_fault(fault);
             }
         }

@@ -2,7 +2,7 @@
 //! `machine.toml` in it.
 
 use crate::directory::{FILE, MachineDirectory};
-use crate::label::{DiskLabel, MOUNT_ADVICE};
+use crate::label::{DiskLabel, mount_advice};
 use crate::system::Lock;
 use crate::{label, mount_point};
 use dfs_client::failure::{Failure, FailureKind};
@@ -70,7 +70,7 @@ impl ServiceDisk {
             return Ok(());
         };
         let message = format!("this is the disk of {}", other.display_name_relative_to(self.label));
-        Err(Failure::new(FailureKind::LocalFile, message).hint(MOUNT_ADVICE))
+        Err(Failure::new(FailureKind::LocalFile, message).hint(mount_advice()))
     }
 
     /// Reads the label on the disk. Returns `None` if it is missing or unreadable.

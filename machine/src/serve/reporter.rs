@@ -7,7 +7,7 @@ use crate::device;
 use crate::directory::{MachineDirectory, RECOVERY_KEY};
 use crate::file::{MachineFile, MachineNode};
 use crate::probe::DiskCondition;
-use dfs_client::Client;
+use dfs_client::{Client, advice};
 use dfs_core::limit::{DESCRIBED_NODES_MAX, DISK_TEXT_BYTES_MAX, HOST_REPORT_INTERVAL_MS};
 use dfs_core::model::{DiskDescription, DiskFault, HostDescription, HostedNode};
 use dfs_core::types::id::{NodeName, Role};
@@ -178,8 +178,9 @@ impl Reporter {
             let was_healthy = previous_test.is_none_or(|test| test.fault.is_none());
             if was_healthy && let Some(fault) = fault {
                 tracing::error!(
-                    "the disk of {} has failed: {fault}; see `dfs-cli disks replace --help`",
-                    node.name
+                    "the disk of {} has failed: {fault}; {}",
+                    node.name,
+                    advice!("see {}", "disks replace --help")
                 );
             }
         }

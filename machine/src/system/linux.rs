@@ -7,9 +7,9 @@ use crate::privileges::{Owner, Privileges, user_name};
 use crate::probe::DiskCondition;
 use crate::route::Route;
 use crate::space::DiskSpace;
-use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{self, directory_of, sync_directory};
+use dfs_client::{PROGRAM, ShellCommand, advice};
 use dfs_core::types::unit::ByteCount;
 use dfs_transport::identity::{Identity, IdentityError};
 use dfs_transport::small_file;
@@ -148,8 +148,8 @@ impl System for Linux {
                 FailureKind::LocalFile,
                 format!("{path_text} belongs to the user {}", user_name(user)),
             )
-            .hint(format_args!(
-                "choose another directory, or run: {}",
+            .hint(advice!(
+                "choose another directory, or run: {:#}",
                 ShellCommand::new("chown").operand(&service_user).local_path(path)
             ))),
         })
@@ -218,7 +218,7 @@ impl System for Linux {
 /// restart after a crash must not upgrade a node.
 fn start_self(arguments: &[OsString]) -> io::Result<Box<dyn NodeProcess>> {
     let mut command = Command::new("/proc/self/exe");
-    command.arg0("dfs-cli").args(arguments);
+    command.arg0(PROGRAM).args(arguments);
 
     // Do not pass on settings from the environment, or systemd's variables for the service.
     let is_for_service = |name: &OsString| {

@@ -1,6 +1,7 @@
 //! Errors in settings. Each message is one line with the key, the origin of its value, and the fix.
 
 use super::Setting;
+use dfs_client::advice;
 use dfs_core::types::id::{NodeId, Role};
 use std::fmt;
 use std::net::SocketAddr;
@@ -138,6 +139,6 @@ pub enum SettingsError {
 fn unknown_fix(near: Option<&'static str>) -> String {
     match near {
         Some(key) => format!("did you mean {key:?}?"),
-        None => "remove it, or see `dfs-cli node --help` for all settings".to_owned(),
+        None => advice!("remove it, or see {} for all settings", "node --help").to_string(),
     }
 }

@@ -17,7 +17,7 @@ pub use report::Report;
 pub use work::{Measurement, repeat};
 
 use dfs_client::failure::Failure;
-use dfs_client::{Client, World};
+use dfs_client::{Client, World, advice};
 use dfs_core::types::unit::ByteCount;
 use dfs_machine::Notes;
 use dfs_machine::interrupt::Interrupt;
@@ -113,9 +113,10 @@ impl Benchmark {
             () = interrupt.received() => Err(Failure::interrupted()),
         };
         if cleanup_outcome.is_err() {
-            notes.tell(format_args!(
-                "files remain under {}: delete them with `dfs-cli delete -r`",
-                bench.prefix()
+            notes.tell(advice!(
+                "files remain under {}: delete them with {}",
+                bench.prefix().to_string(),
+                "delete -r"
             ));
         }
         client.close().await;

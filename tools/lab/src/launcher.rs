@@ -23,7 +23,7 @@ mod shape;
 mod stop;
 
 use crate::launcher::missing::Start;
-use dfs_client::explain_refusal;
+use dfs_client::{Client, ClientSettings, advice, explain_refusal};
 use dfs_machine::local::{Process, log_file};
 use dfs_machine::system::Linux;
 use dfs_machine::{Program, format};
@@ -34,7 +34,6 @@ pub use shape::{RequestedShape, Shape};
 use std::net::SocketAddr;
 
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientSettings};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_transport::world::World;
@@ -296,7 +295,7 @@ impl Launcher {
                 FailureKind::NotFound,
                 format_args!("there is no cluster in {}", self.layout.root().display()),
             )
-            .hint("start one with `dfs-cli cluster up`, or choose another with --cluster")
+            .hint(advice!("start one with {}, or choose another with --cluster", "cluster up"))
         })
     }
 
@@ -309,7 +308,7 @@ impl Launcher {
 
         let message = format!("there is no node {name}: the cluster has {}", record.shape);
         Err(Failure::new(FailureKind::NotFound, message)
-            .hint("`dfs-cli cluster status` lists all nodes"))
+            .hint(advice!("{} lists all nodes", "cluster status")))
     }
 
     /// Returns the last `count` lines of a node's log.

@@ -11,7 +11,7 @@ use crate::stored;
 use dfs_client::failure::{Failure, FailureKind, of_directory};
 use dfs_client::local_file::{Links, blocking, sync};
 use dfs_client::report::Omissions;
-use dfs_client::{Client, ClientError, OperationId, ParentCheck, Tree};
+use dfs_client::{Client, ClientError, OperationId, ParentCheck, Tree, advice};
 use dfs_core::model::IfNotEmpty;
 use dfs_core::model::Right;
 use dfs_core::model::refusal::Refusal;
@@ -118,7 +118,7 @@ impl Side {
     pub(crate) async fn find_root(&self) -> Result<Option<EntryAttributes>, Failure> {
         let not_a_directory = |kind| {
             Failure::new(kind, format_args!("{self} is not a directory"))
-                .hint("copy individual files with `dfs-cli copy`")
+                .hint(advice!("copy individual files with {}", "copy"))
         };
 
         match self {

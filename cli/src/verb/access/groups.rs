@@ -7,11 +7,10 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
-use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::operation::user::check_were_members;
 use dfs_client::report::GroupMembersReport;
-use dfs_client::{Client, MembershipChange, World};
+use dfs_client::{Client, MembershipChange, World, advice};
 use dfs_core::wire::metadata::Principal;
 
 const EXAMPLES: &str = "\

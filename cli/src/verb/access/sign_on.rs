@@ -6,9 +6,9 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::labelled;
 use clap::{ArgGroup, Args, Subcommand};
-use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::input::byte_limit;
+use dfs_client::{Client, advice};
 use dfs_core::wire::metadata::{
     ClientSecret, ExternalIdentity, LimitChange, Provider, Quota, QuotaChange,
 };
@@ -295,7 +295,7 @@ async fn bind(
         (None, [provider]) => provider.issuer.clone(),
         (None, _) => {
             return Err(Failure::new(FailureKind::Usage, "specify the provider with --issuer")
-                .hint("`dfs-cli sign-on list` shows the providers"));
+                .hint(advice!("{} shows the providers", "sign-on list")));
         }
     };
 
@@ -357,7 +357,7 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
         return print_lines(&reports);
     }
     if reports.is_empty() {
-        note("there are no providers; see `dfs-cli sign-on add --help`");
+        note(advice!("there are no providers; see {}", "sign-on add --help"));
     }
     print(Vec::from_iter(reports.iter().map(ProviderReport::text)).join("\n"))
 }

@@ -12,7 +12,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::AbandonReport;
-use dfs_client::{Client, FileName, LostReference, NameBytes};
+use dfs_client::{Advice, Client, FileName, LostReference, NameBytes, advice};
 use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::{
     BlobReference, Health, NodeMode, ObjectVersion, ReferenceFate, ReferenceRole,
@@ -26,8 +26,13 @@ const SEARCH_RESULTS_MAX: usize = 100_000;
 const PROMPT_LINES_MAX: usize = 20;
 
 /// The advice that precedes the list of lost files.
-const SALVAGE_FIRST: &str = "`dfs-cli get --salvage NAME` saves what is left of a file; once it is \
-                             in the trash, `dfs-cli undelete NAME` must come first";
+fn salvage_first() -> Advice {
+    advice!(
+        "{} saves what is left of a file; once it is in the trash, {} must come first",
+        "get --salvage NAME",
+        "undelete NAME"
+    )
+}
 
 const EXAMPLES: &str = "\
 Examples:
@@ -131,7 +136,7 @@ impl AbandonArgs {
                 break undecided_node;
             }
             if handled_references.is_empty() && !self.json {
-                note(SALVAGE_FIRST);
+                note(salvage_first());
             }
             if self.dry_run {
                 losses.iter().try_for_each(|loss| self.show(loss, None))?;
@@ -171,10 +176,11 @@ impl AbandonArgs {
                     FailureKind::NotFound,
                     format_args!("nothing to abandon at {path}"),
                 )
-                .hint(
-                    "`dfs-cli fsck --unavailable` lists what is lost; `dfs-cli verify` finds \
-                     damage",
-                ));
+                .hint(advice!(
+                    "{} lists what is lost; {} finds damage",
+                    "fsck --unavailable",
+                    "verify"
+                )));
             }
             note("nothing to abandon");
         }
@@ -232,8 +238,10 @@ fn check_decided(undecided_node: Option<NodeName>) -> Result<(), Failure> {
     let message = format!(
         "{node} is silent but not dead yet, so files whose last copies it holds were left out"
     );
-    Err(Failure::new(FailureKind::Refused, message)
-        .hint("start the node, or wait until `dfs-cli nodes` shows it as dead; then try again"))
+    Err(Failure::new(FailureKind::Refused, message).hint(advice!(
+        "start the node, or wait until {} shows it as dead; then try again",
+        "nodes"
+    )))
 }
 
 /// Fails while a storage node may still report replicas or parity whose records a recovery lost.

@@ -6,12 +6,11 @@ use crate::verb::file::du::references;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::{ArgAction, Args};
-use dfs_client::Client;
-use dfs_client::ClientError;
 use dfs_client::failure::Failure;
 use dfs_client::failure::FailureKind;
 use dfs_client::report::{SpaceFigures, SpaceReport};
 use dfs_client::report::{own_spaces, reference_usage};
+use dfs_client::{Client, ClientError, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
 use dfs_core::types::unit::ByteCount;
@@ -88,7 +87,7 @@ impl DfArgs {
         let rows = own_spaces(client).await?;
         let Some((_, first)) = rows.first() else {
             return Err(Failure::new(FailureKind::Denied, "you have no grant on any directory")
-                .hint("ask an administrator to run `dfs-cli grant`"));
+                .hint(advice!("ask an administrator to run {}", "grant")));
         };
 
         // The JSON has only the first directory, while the table has all of them.

@@ -6,9 +6,9 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, show};
 use crate::view::table::labelled;
 use clap::{Args, Subcommand};
-use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{ErasureReport, coding_forecast, coding_shortage, survival_text};
+use dfs_client::{Client, advice};
 use dfs_core::placement::survival::Survival;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::types::unit::ByteCount;
@@ -125,7 +125,7 @@ impl ErasureState {
         let report = &self.report;
         let state = match (report.on, self.is_degraded) {
             (true, false) => "on".to_owned(),
-            (true, true) => "on; some data is degraded, see `dfs-cli status`".to_owned(),
+            (true, true) => advice!("on; some data is degraded, see {}", "status").to_string(),
             (false, _) => "off".to_owned(),
         };
         // `held_back` says what blocks the conversion. It matters only while there is work to do.
@@ -140,7 +140,7 @@ impl ErasureState {
             ByteCount(report.saved_bytes)
         );
         let waiting_remark = if !report.on {
-            "; `dfs-cli erasure on` would code it".to_owned()
+            advice!("; {} would code it", "erasure on").to_string()
         } else if report.held_back.is_some() {
             String::new()
         } else {
@@ -153,10 +153,11 @@ impl ErasureState {
             .collect();
         let disagreements = match report.disagreements {
             0 => String::new(),
-            times => format!(
-                "a node computed mismatching bytes {times} times; `dfs-cli status` reports it for \
-                 a day"
-            ),
+            times => advice!(
+                "a node computed mismatching bytes {times} times; {} reports it for a day",
+                "status"
+            )
+            .to_string(),
         };
 
         // "Building" data is getting its parity, and "leaving" data is returning to full replicas.
@@ -203,7 +204,7 @@ impl OnArgs {
         let report = &state.report;
         if let Some(shortage) = coding_shortage(&state.nodes) {
             return Err(Failure::new(FailureKind::Refused, shortage)
-                .hint("add disks or hosts; `dfs-cli nodes` shows the current ones"));
+                .hint(advice!("add disks or hosts; {} shows the current ones", "nodes")));
         }
 
         let data = ByteCount(report.waiting_bytes + report.building_bytes);
@@ -239,7 +240,7 @@ impl OnArgs {
         }
 
         set_erasure(client, Switch::On).await?;
-        note("erasure coding is on; `dfs-cli erasure status` shows its progress");
+        note(advice!("erasure coding is on; {} shows its progress", "erasure status"));
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use crate::view::table::{Table, count};
 use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::report::survival_text;
-use dfs_client::{MetadataCheck, ReferencesAtRisk};
+use dfs_client::{MetadataCheck, ReferencesAtRisk, advice};
 use dfs_core::wire::metadata::{ChunkTotals, CountMethod, FileAtRisk};
 
 const EXAMPLES: &str = "\
@@ -88,9 +88,9 @@ fn text(check: &MetadataCheck) -> String {
     let survival =
         survival_text("stored data", check.survival).map_or(String::new(), |text| text + "\n");
     let method_note = if check.is_full {
-        ""
+        advice!("")
     } else {
-        "this was a quick check; `dfs-cli fsck --full` reads every record\n"
+        advice!("this was a quick check; {} reads every record\n", "fsck --full")
     };
 
     format!(

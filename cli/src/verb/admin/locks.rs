@@ -8,7 +8,7 @@ use crate::view::table::{Table, count};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{DelegationReport, LockReport, SessionReport};
-use dfs_client::{Client, SessionId, World};
+use dfs_client::{Client, SessionId, World, advice};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -114,7 +114,10 @@ impl LocksArgs {
                 FailureKind::NotFound,
                 format_args!("there is no session {id}"),
             )
-            .hint("see `dfs-cli locks`; if it has expired, its locks can no longer be reclaimed"));
+            .hint(advice!(
+                "see {}; if it has expired, its locks can no longer be reclaimed",
+                "locks"
+            )));
         };
 
         let label = session.label.escape_debug();

@@ -9,6 +9,7 @@ use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::{Args, Subcommand};
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::NodeAddress;
@@ -97,7 +98,7 @@ fn add_node(cluster: &ClusterArgs, node: NodeName, address: SocketAddr) -> Resul
         |world| cluster.client(world),
         async |_, client| {
             client.admin().add_metadata_node(NodeAddress { node: node.id, address }).await?;
-            note(format_args!("{node} is joining; `dfs-cli status` shows when it has caught up"));
+            note(advice!("{node} is joining; {} shows when it has caught up", "status"));
             Ok(())
         },
     )

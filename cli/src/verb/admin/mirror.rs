@@ -18,7 +18,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::span;
 use dfs_client::report::{MirrorReport, mirror_details};
-use dfs_client::{Client, ClientError, MirrorError, Mirrors, World};
+use dfs_client::{Client, ClientError, MirrorError, Mirrors, World, advice};
 use dfs_core::wire::metadata::{
     InvitedRole, JoinRefusal, MirrorChange, MirrorRefusal, SourceWriter,
 };
@@ -226,9 +226,9 @@ impl AllowArgs {
             "{site} can now read {directory}, but not change it; send the invitation over a \
              secure channel"
         ));
-        note(format_args!(
-            "within {time}, run this on a machine at that site: dfs-cli mirror add DIRECTORY \
-             --from INVITATION"
+        note(advice!(
+            "within {time}, run this on a machine at that site: {:#}",
+            "mirror add DIRECTORY --from INVITATION"
         ));
         Ok(())
     }
@@ -240,7 +240,7 @@ impl StatusArgs {
         let fetch = async |_: &World, client: &Client| {
             let statuses = match &self.directory {
                 Some(path) => vec![client.mirrors(path.name.clone()).show().await?],
-                None => client.tree().mirrors().await?,
+                None => Mirrors::list(client.tree()).await?,
             };
 
             let mut mirrors = Vec::new();
@@ -266,7 +266,7 @@ impl StatusArgs {
                 ..MirrorReport::from(status)
             })),
             (None, []) => {
-                note("there are no mirrors; see `dfs-cli mirror --help`");
+                note(advice!("there are no mirrors; see {}", "mirror --help"));
                 Ok(())
             }
             _ => {
@@ -285,7 +285,7 @@ impl StatusArgs {
 /// Returns the failure for a directory that is neither a mirror's source nor its target.
 fn no_role(directory: &RemotePath) -> Failure {
     Failure::new(FailureKind::NotFound, format_args!("{directory} is not part of a mirror"))
-        .hint("see `dfs-cli mirror status`")
+        .hint(advice!("see {}", "mirror status"))
 }
 
 impl ConfirmedArgs {
@@ -353,9 +353,9 @@ impl ConfirmedArgs {
                 "{writer}; changes that were not stored will be missing at the other site"
             ));
         }
-        note(format_args!(
-            "{directory} is read-only; now run this at the other site: dfs-cli mirror promote \
-             DIRECTORY"
+        note(advice!(
+            "{directory} is read-only; now run this at the other site: {:#}",
+            "mirror promote DIRECTORY"
         ));
         Ok(())
     }

@@ -5,9 +5,9 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use crate::view::table::{Table, count};
 use clap::Args;
-use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::words;
+use dfs_client::{Client, advice};
 use dfs_core::model::BalanceState;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::unit::ByteCount;
@@ -76,7 +76,7 @@ async fn follow(client: &Client) -> Result<(), Failure> {
         let balance = repair.balance;
         if balance.state == BalanceState::Off {
             return Err(Failure::new(FailureKind::Refused, "rebalancing is off")
-                .hint("run `dfs-cli settings set rebalance_mib_per_s=32`"));
+                .hint(advice!("run {}", "settings set rebalance_mib_per_s=32")));
         }
 
         if last_balance != Some(balance) {
@@ -96,7 +96,11 @@ async fn follow(client: &Client) -> Result<(), Failure> {
                         count(chunks, "chunk is", "chunks are")
                     ),
                 )
-                .hint("`dfs-cli fsck` lists the files, and `dfs-cli why FILE` the reasons")),
+                .hint(advice!(
+                    "{} lists the files, and {} the reasons",
+                    "fsck",
+                    "why FILE"
+                ))),
             };
         }
     }

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::words::names;
 use dfs_client::report::{NarrowedGrantReport, UpgradeReport};
-use dfs_client::{Client, UpgradeStatus};
+use dfs_client::{Client, UpgradeStatus, advice};
 use dfs_core::format::FormatLevel;
 use dfs_core::types::id::NodeName;
 use dfs_transport::world::World;
@@ -133,7 +133,10 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
         back_up(world, client, &new_backup).await
     };
     save_new_backup.await.map_err(|failure| {
-        failure.hint("the upgrade is finalized; save a new backup with `dfs-cli meta backup FILE`")
+        failure.hint(advice!(
+            "the upgrade is finalized; save a new backup with {}",
+            "meta backup FILE"
+        ))
     })
 }
 
@@ -165,12 +168,11 @@ fn status_text(status: &UpgradeStatus, grants: Option<&[NarrowedGrantReport]>) -
 
     let advice = match (status.next_level(), status.lacking()) {
         (None, _) => "No node supports a higher one.".to_owned(),
-        (Some(next), outdated_nodes) if outdated_nodes.is_empty() => {
-            format!(
-                "All nodes support level {next}. You can roll back until you run: dfs-cli upgrade \
-                 finalize"
-            )
-        }
+        (Some(next), outdated_nodes) if outdated_nodes.is_empty() => advice!(
+            "All nodes support level {next}. You can roll back until you run: {:#}",
+            "upgrade finalize"
+        )
+        .to_string(),
         (Some(next), outdated_nodes) => {
             format!("Level {next} needs the new release on {}.", names(&outdated_nodes))
         }

@@ -9,7 +9,7 @@ use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{ClientError, Selection, Tree};
+use dfs_client::{ClientError, Selection, Tree, advice};
 use dfs_core::wire::metadata::ListUploads;
 
 const EXAMPLES: &str = "\
@@ -71,7 +71,7 @@ impl AbortArgs {
                 FailureKind::NotFound,
                 format_args!("there is no unfinished upload of {path}"),
             )
-            .hint("see `dfs-cli list --all`, and use -r for a directory"));
+            .hint(advice!("see {}, and use -r for a directory", "list --all")));
         }
         if !self.quiet {
             note(format_args!("aborted {} of {path}", count(upload_count, "upload", "uploads")));

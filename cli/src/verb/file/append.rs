@@ -12,7 +12,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::FileReport;
-use dfs_client::{ClientError, ParentCheck, Replace, ShellCommand, Source, UploadRequest};
+use dfs_client::{ClientError, ParentCheck, Replace, ShellCommand, Source, UploadRequest, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::FileInfo;
@@ -113,10 +113,7 @@ impl AppendArgs {
     /// Adds a hint to a failure that leaves it unknown whether the bytes were appended.
     fn with_unknown_outcome_hint(&self, failure: Failure) -> Failure {
         let advice = "the bytes may have been appended; before retrying, check the file's size";
-        failure.hint(format_args!(
-            "{advice} with `{}`",
-            self.target().add_to(ShellCommand::dfs("stat"))
-        ))
+        failure.hint(advice!("{advice} with {}", self.target().add_to(ShellCommand::dfs("stat"))))
     }
 
     /// Connects, uploads `source` with the append request, and rewords errors for the user.

@@ -7,7 +7,7 @@ use crate::command::runtime::run_reader;
 use crate::local::standard_stream::StandardOutput;
 use clap::Args;
 use dfs_client::failure::Failure;
-use dfs_client::{ByteRange, DownloadRequest, FileName};
+use dfs_client::{ByteRange, DownloadRequest, FileName, advice};
 use dfs_transfer::write_all;
 
 const EXAMPLES: &str = "\
@@ -40,7 +40,7 @@ impl CatArgs {
             async |world, client| {
                 for_each(&paths, async |path| {
                     let open = async |name: FileName| client.open(name, &request).await;
-                    let hint_for_directory = "`dfs-cli ls` lists its contents";
+                    let hint_for_directory = advice!("{} lists its contents", "ls");
                     let reader = path.with_file(client, hint_for_directory, open).await?;
 
                     let no_progress = &();

@@ -7,10 +7,9 @@ use crate::view::output::{note, show};
 use crate::view::table::count;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args};
-use dfs_client::advice;
 use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{ClassTotals, Client, ClientError};
+use dfs_client::{ClassTotals, Client, ClientError, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::types::unit::ByteCount;
@@ -124,14 +123,12 @@ impl ClassArgs {
 /// Adds advice to the refusals that are specific to classes.
 fn explain(error: ClientError) -> Failure {
     let hint = match error {
-        ClientError::Refused(Refusal::NotDirectory) => "only a directory has a class",
-        ClientError::Refused(Refusal::NoSuchDisks(_)) => {
-            advice!(
-                "{} shows each disk's class; correct it with {}, or add such disks",
-                "nodes",
-                "disks class"
-            )
-        }
+        ClientError::Refused(Refusal::NotDirectory) => advice!("only a directory has a class"),
+        ClientError::Refused(Refusal::NoSuchDisks(_)) => advice!(
+            "{} shows each disk's class; correct it with {}, or add such disks",
+            "nodes",
+            "disks class"
+        ),
         _ => return error.into(),
     };
     Failure::from(error).hint(hint)

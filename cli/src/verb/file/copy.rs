@@ -21,7 +21,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind, check_copy};
 use dfs_client::naming::location::Location;
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{Client, ClientError, FileInfo, ParentCheck, Replace, UploadRequest};
+use dfs_client::{Client, ClientError, FileInfo, ParentCheck, Replace, UploadRequest, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::FileName;
 use dfs_core::types::unit::ByteCount;
@@ -369,9 +369,10 @@ impl CopyArgs {
                 FailureKind::AlreadyExists,
                 format_args!("{target} already exists"),
             )
-            .hint(
-                "add files to it and replace changed ones with --overwrite, or use `dfs-cli sync`",
-            ));
+            .hint(advice!(
+                "add files to it and replace changed ones with --overwrite, or use {}",
+                "sync"
+            )));
         }
 
         synchronise(

@@ -7,11 +7,10 @@ use crate::command::remote_path::{accept_bucket, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::operation::name::{move_name, moved_sources};
-use dfs_client::Client;
+use dfs_client::{Client, advice};
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::MovedName;
 use dfs_transfer::operand::{check_distinct, check_target};
@@ -61,8 +60,8 @@ impl MoveArgs {
                 "files cannot be moved to or from this machine",
             )
             .hint(advice!(
-                "use {} and delete the source; within a cluster, use the same prefix on all \
-                     names, and write the root as /",
+                "use {} and delete the source; within a cluster, use the same prefix on all names, \
+                 and write the root as /",
                 "cp"
             )));
         }

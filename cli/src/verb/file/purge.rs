@@ -11,7 +11,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind, check_finished};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::PurgeReport;
-use dfs_client::{Client, NameBytes, Selection};
+use dfs_client::{Client, NameBytes, Selection, advice};
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::Purged;
 use dfs_transport::world::World;
@@ -89,7 +89,7 @@ impl PurgeArgs {
         client: &Client,
         selections: Vec<Selection>,
     ) -> Result<Purged, Failure> {
-        let mut tally = client.tree().count_deleted(&selections).await?;
+        let mut tally = client.tree().trash().count_deleted(&selections).await?;
         if tally.totals.entries() == 0 {
             return self.target.nothing_found(&selections);
         }
@@ -105,7 +105,8 @@ impl PurgeArgs {
             }
 
             // `--yes` is a consent to purge the names, and an answer only to the counted items.
-            let round = client.tree().purge_all(&selections, (!self.yes).then_some(&tally)).await?;
+            let round =
+                client.tree().trash().purge_all(&selections, (!self.yes).then_some(&tally)).await?;
             purged.files += round.files;
             purged.bytes = purged.bytes.saturating_add(round.bytes);
             if !round.more {
@@ -113,10 +114,10 @@ impl PurgeArgs {
             }
 
             note("more files were deleted since the question");
-            tally = client.tree().count_deleted(&selections).await?;
+            tally = client.tree().trash().count_deleted(&selections).await?;
         }
 
-        if let Some(file) = client.tree().find_unpurged(&selections).await? {
+        if let Some(file) = client.tree().trash().find_unpurged(&selections).await? {
             let consequence = format!(
                 "S3 still serves its old contents, and they were not purged; otherwise {}",
                 PurgeReport::from(purged.clone())
@@ -156,9 +157,10 @@ impl Target {
             FailureKind::NotFound,
             format_args!("there is no deleted file {}", Selection::describe(selections)),
         )
-        .hint(
-            "see `dfs-cli list --deleted`; delete existing files first, and use -r for a directory",
-        ))
+        .hint(advice!(
+            "see {}; delete existing files first, and use -r for a directory",
+            "list --deleted"
+        )))
     }
 }
 

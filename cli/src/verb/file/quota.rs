@@ -8,14 +8,12 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgGroup, Args};
-use dfs_client::Advice;
-use dfs_client::advice;
 use dfs_client::failure::Failure;
 use dfs_client::input::byte_limit;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::operation::quota::{explain, plan_quota};
 use dfs_client::report::QuotaReport;
-use dfs_client::{Client, ClientError, ErrorKind, FileName, Tree, World};
+use dfs_client::{Advice, Client, ClientError, ErrorKind, FileName, Tree, World, advice};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{LimitChange, Quota, QuotaChange, QuotaInfo, QuotaKind};
 

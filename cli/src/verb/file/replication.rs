@@ -9,7 +9,7 @@ use crate::view::table::{count, counted};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
-use dfs_client::{AppliedReplication, Client, ClientError, FileName};
+use dfs_client::{AppliedReplication, Client, ClientError, FileName, advice};
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::wire::metadata::ReferenceKind;
 use std::cell::Cell;
@@ -157,9 +157,10 @@ fn report(outcome: &AppliedReplication) -> Result<(), Failure> {
     if !outcome.changed.is_empty() {
         let counts: Vec<_> =
             outcome.changed.iter().map(|(kind, number)| counted(*kind, *number)).collect();
-        note(format_args!(
-            "applied to {}; `dfs-cli status` shows the progress of their copies",
-            counts.join(", ")
+        note(advice!(
+            "applied to {}; {} shows the progress of their copies",
+            counts.join(", "),
+            "status"
         ));
     }
 

@@ -9,13 +9,12 @@ use crate::command::runtime::run_reader;
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
-use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::operation::snapshot::{plan_schedule, take_snapshot};
 use dfs_client::report::moment::utc;
 use dfs_client::report::{DifferenceReport, RollbackReport, SnapshotReport, SnapshotRootReport};
-use dfs_client::{Client, FileName, Rollback, RollbackRequest, Snapshots, World};
+use dfs_client::{Client, FileName, Rollback, RollbackRequest, Snapshots, World, advice};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
     Difference, ScheduleChange, SnapshotAction, SnapshotEvent, SnapshotInfo, SnapshotSchedule,

@@ -14,7 +14,7 @@ use crate::view::output::print;
 use crate::view::table::labelled;
 use clap::Args;
 use dfs_client::Client;
-use dfs_client::failure::{FINISH_FILE, Failure};
+use dfs_client::failure::{Failure, finish_file};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::utc;
 use dfs_client::report::{
@@ -108,9 +108,9 @@ fn heading(file: &FileInfo) -> String {
         None => ("extents", file.extents.to_string()),
     };
 
-    let state_line = file
-        .is_unfinished
-        .then(|| ("unfinished", format!("S3 serves the old contents or no object; {FINISH_FILE}")));
+    let state_line = file.is_unfinished.then(|| {
+        ("unfinished", format!("S3 serves the old contents or no object; {}", finish_file()))
+    });
 
     let lines = [
         ("name", file.name.to_string()),

@@ -8,6 +8,7 @@ use crate::command::preservation::PreservationArgs;
 use crate::command::remote_path::accept_bucket;
 use crate::command::runtime::{keeping_snapshots, run_interruptible};
 use clap::Args;
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::location::Location;
 use dfs_transfer::{Comparison, Goal, Kept, Options, Pattern, Side, Transfer};
@@ -98,7 +99,10 @@ impl SyncArgs {
         let target = Location::parse(&self.target)?;
         if source.is_local() && target.is_local() {
             return Err(Failure::new(FailureKind::Usage, "both directories are local").hint(
-                "write the one in the cluster as dfs:PATH, such as: dfs-cli sync photos dfs:photos",
+                advice!(
+                    "write the one in the cluster as dfs:PATH, such as: {:#}",
+                    "sync photos dfs:photos"
+                ),
             ));
         }
 

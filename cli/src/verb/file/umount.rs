@@ -3,9 +3,9 @@
 use crate::command::runtime;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::mount_point::{MountPoint, MountStatus, Unmount};
+use dfs_client::{ShellCommand, advice};
 use dfs_machine::local::Process;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -135,8 +135,8 @@ impl UmountArgs {
 
         let directory = self.directory.display();
         Failure::new(FailureKind::Refused, format_args!("{directory} is still in use")).hint(
-            format_args!(
-                "stop the programs using it, or leave the directory; `{}` lists them",
+            advice!(
+                "stop the programs using it, or leave the directory; {} lists them",
                 ShellCommand::new("fuser -vm").local_path(&self.directory)
             ),
         )

@@ -12,7 +12,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::parse_span;
 use dfs_client::report::moment::{Moment, parse_moment};
-use dfs_client::{Client, ClientError, NameBytes, Replace, RestoreScope};
+use dfs_client::{Client, ClientError, NameBytes, Replace, RestoreScope, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::FileName;
 use dfs_core::types::unit::ByteCount;
@@ -154,7 +154,7 @@ impl UndeleteArgs {
             // was deleted last. With `--as-of`, always treat it as a directory.
             let is_file = !self.recursive
                 || (self.as_of.is_none()
-                    && client.tree().was_file_deleted_last(name, scope).await?);
+                    && client.tree().trash().was_file_deleted_last(name, scope).await?);
             if is_file {
                 return self.restore_name(client, name).await;
             }
@@ -182,7 +182,8 @@ impl UndeleteArgs {
     /// Restores the most recently deleted or replaced file with this name.
     async fn restore_name(&self, client: &Client, name: &FileName) -> Result<(), Failure> {
         let new_name = self.new_name(client).await?.unwrap_or_else(|| name.clone());
-        let file = client.tree().restore(name, new_name, self.replace()).await.map_err(explain)?;
+        let file =
+            client.tree().trash().restore(name, new_name, self.replace()).await.map_err(explain)?;
 
         self.report(&restored_message(&ListEntry::File(file)));
         Ok(())
@@ -196,7 +197,7 @@ impl UndeleteArgs {
             None => last_name(&id, tree.stat(id.clone()).await.map_err(explain)?)?,
         };
 
-        let entry = tree.restore_id(id, new_name, self.replace()).await.map_err(explain)?;
+        let entry = tree.trash().restore_id(id, new_name, self.replace()).await.map_err(explain)?;
         self.report(&restored_message(&entry));
         Ok(())
     }
@@ -212,6 +213,7 @@ impl UndeleteArgs {
         let mut note_failure = failure_notes("not restored");
         let restoration = client
             .tree()
+            .trash()
             .restore_all(prefix, scope, |entry, error| {
                 note_failure(&entry.text().to_string(), error)
             })
@@ -279,14 +281,15 @@ fn explain(error: ClientError) -> Failure {
     let failure = Failure::from(error);
 
     let hint = match failure.kind {
-        _ if is_conflict => "restore it under another name with --to",
-        FailureKind::NotFound => {
-            "see `dfs-cli list --deleted` for the files that can be restored; use -r for a \
-             directory"
-        }
-        FailureKind::AlreadyExists => {
-            "restore it under another name with --to, or replace the existing file with --overwrite"
-        }
+        _ if is_conflict => advice!("restore it under another name with --to"),
+        FailureKind::NotFound => advice!(
+            "see {} for the files that can be restored; use -r for a directory",
+            "list --deleted"
+        ),
+        FailureKind::AlreadyExists => advice!(
+            "restore it under another name with --to, or replace the existing file with \
+             --overwrite"
+        ),
         _ => return failure,
     };
     failure.hint(hint)

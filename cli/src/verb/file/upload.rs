@@ -18,7 +18,7 @@ use dfs_client::local_file::{Links, to_read};
 use dfs_client::report::Omissions;
 use dfs_client::{
     Client, ClientError, FileSource, NameBytes, PARALLEL_MAX, ParentCheck, PipeSource, Replace,
-    Resume, UploadRequest,
+    Resume, UploadRequest, advice,
 };
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::types::name::FileName;
@@ -453,14 +453,14 @@ fn check_regular(path: &Path) -> Result<(), Failure> {
             FailureKind::LocalFile,
             format_args!("{} is a directory", NameBytes::from(path.as_os_str())),
         )
-        .hint("upload it with -r, or as an archive: tar c DIR | dfs-cli put - NAME"));
+        .hint(advice!("upload it with -r, or as an archive: tar c DIR | {:#}", "put - NAME")));
     }
     if !metadata.is_file() {
         return Err(Failure::new(
             FailureKind::LocalFile,
             format_args!("{} is not a regular file", NameBytes::from(path.as_os_str())),
         )
-        .hint("pipe its contents into dfs-cli put - NAME"));
+        .hint(advice!("pipe its contents into {:#}", "put - NAME")));
     }
     Ok(())
 }
@@ -482,7 +482,7 @@ mod tests {
         for path in [OsStr::new("/"), OsStr::new("..")] {
             let failure = base_name(Path::new(path)).unwrap_err();
             assert_eq!(failure.kind, FailureKind::Usage);
-            assert!(failure.hint.unwrap().contains("--name"));
+            assert!(failure.hint.unwrap().to_string().contains("--name"));
         }
     }
 
@@ -522,7 +522,7 @@ mod tests {
         let refused = async |path: &Path| open(&world, path).await.unwrap_err();
 
         assert_eq!(refused(&directory.path().join("none")).await.kind, FailureKind::LocalFile);
-        assert!(refused(directory.path()).await.hint.unwrap().contains("tar"));
-        assert!(refused(Path::new("/dev/null")).await.hint.unwrap().contains("put -"));
+        assert!(refused(directory.path()).await.hint.unwrap().to_string().contains("tar"));
+        assert!(refused(Path::new("/dev/null")).await.hint.unwrap().to_string().contains("put -"));
     }
 }

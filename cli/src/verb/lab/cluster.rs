@@ -11,6 +11,7 @@ use crate::command::runtime::{run, run_interruptible};
 use crate::view::output::{Format, note, print, show};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::base_directory::BaseDirectory;
 use dfs_client::naming::cluster_name::{ClusterName, ClusterNames};
@@ -251,7 +252,7 @@ impl ClusterVerb {
             }
             ClusterVerb::Kill(NodeArgs { node, directory }) => {
                 directory.launcher(world)?.kill(node).await?;
-                note(format_args!("killed {node}; `dfs-cli status` takes a few seconds to notice"));
+                note(advice!("killed {node}; {} takes a few seconds to notice", "status"));
             }
             ClusterVerb::Stop(NodeArgs { node, directory }) => {
                 directory.launcher(world)?.stop(node).await?;

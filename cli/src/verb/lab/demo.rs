@@ -8,7 +8,7 @@ use crate::view::progress::{ProgressDisplay, Verbosity};
 use crate::view::table::lay_out;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{FileName, ShellCommand, World};
+use dfs_client::{FileName, PROGRAM, ShellCommand, World, advice};
 use dfs_lab::demo;
 use dfs_lab::demo::Journal;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ impl DemoArgs {
         let file = match &self.file {
             Some(file) => file.clone(),
             None => std::env::current_exe()
-                .map_err(|cause| Failure::local_file("find", Path::new("dfs-cli"), &cause))?,
+                .map_err(|cause| Failure::local_file("find", Path::new(PROGRAM), &cause))?,
         };
 
         // Open the file now, to report an unusable one before the cluster starts.
@@ -76,14 +76,18 @@ impl DemoArgs {
         }
         if let Some(root) = kept_directory.as_deref() {
             note(format_args!("to use the cluster: {}", ShellCommand::export("DFS_CLUSTER", root)));
-            note("for S3 clients: eval \"$(dfs-cli cluster env)\"");
-            note("to see it in a browser: dfs-cli dashboard");
+            note(advice!("for S3 clients: eval \"$({:#})\"", "cluster env"));
+            note(advice!("to see it in a browser: {:#}", "dashboard"));
             note(format_args!(
                 "to delete it: {}",
                 ShellCommand::dfs("cluster down --purge").option("--cluster", root)
             ));
         } else {
-            note("to see a cluster in a browser: dfs-cli cluster up -d && dfs-cli dashboard");
+            note(advice!(
+                "to see a cluster in a browser: {:#} && {:#}",
+                "cluster up -d",
+                "dashboard"
+            ));
         }
         Ok(())
     }

@@ -8,8 +8,8 @@ use crate::verb::file::class::class_preference;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
-use dfs_client::ShellCommand;
 use dfs_client::failure::Failure;
+use dfs_client::{ShellCommand, advice};
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::unit::ByteCount;
@@ -148,10 +148,11 @@ impl DisksArgs {
                     if has_changed {
                         note(format_args!("{} now has:", file.name));
                     } else {
-                        note(
-                            "nothing to add; to swap an old disk for a new one, use `dfs-cli \
-                             disks replace`. This machine has:",
-                        );
+                        note(advice!(
+                            "nothing to add; to swap an old disk for a new one, use {}. This \
+                             machine has:",
+                            "disks replace"
+                        ));
                     }
                     super::report(&directory, &file)
                 }
@@ -165,10 +166,10 @@ impl DisksArgs {
                 }) => {
                     let replacement = Replacement { old, new, keep_data, same_disk, force };
                     let (node, path) = replacement.run(world, &directory, &file, client).await?;
-                    note(format_args!(
-                        "{node} now uses {}; `dfs-cli status` shows when its data has been \
-                         restored",
-                        path.display()
+                    note(advice!(
+                        "{node} now uses {}; {} shows when its data has been restored",
+                        path.display().to_string(),
+                        "status"
                     ));
                     if matches!(directory.service_lock().is_held(), Ok(false)) {
                         note("the service is not running; start it to bring the node back");
@@ -178,9 +179,9 @@ impl DisksArgs {
                 DisksVerb::Class { disk, class, .. } => {
                     let (node, class) =
                         disks::set_class(&directory, &file, &disk, class.fixed_class()).await?;
-                    note(format_args!(
-                        "{node} has the class {class}; `dfs-cli nodes` shows it once the node has \
-                         started"
+                    note(advice!(
+                        "{node} has the class {class}; {} shows it once the node has started",
+                        "nodes"
                     ));
                     Ok(())
                 }
@@ -211,12 +212,11 @@ fn removal_text(node: NodeName, removal: Removal) -> String {
         Removal::Drained => {
             format!("removed {node}; the disk whose NODE file names {node} can be wiped")
         }
-        Removal::Earlier => {
-            format!(
-                "removed {node}; it had already left the cluster, so keep its disk until `dfs-cli \
-                 fsck` succeeds"
-            )
-        }
+        Removal::Earlier => advice!(
+            "removed {node}; it had already left the cluster, so keep its disk until {} succeeds",
+            "fsck"
+        )
+        .to_string(),
         Removal::Unregistered => {
             format!("removed {node}; the cluster did not know it, so nothing was moved")
         }

@@ -6,6 +6,7 @@ use crate::command::{own_client_file, runtime};
 use crate::verb::access::principal_name;
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::advice;
 use dfs_client::failure::Failure;
 use dfs_machine::disk::NamedPath;
 use dfs_machine::init::Founding;
@@ -82,10 +83,10 @@ impl InitArgs {
         super::report(&directory, &file)?;
         if is_address_guessed {
             let addresses = dfs_machine::network::own_addresses();
-            note(format_args!(
-                "this machine has {addresses}; if others cannot reach {}, run: dfs-cli \
-                 set-address IP",
-                file.address
+            note(advice!(
+                "this machine has {addresses}; if others cannot reach {}, run: {:#}",
+                file.address.to_string(),
+                "set-address IP"
             ));
         }
 

@@ -6,12 +6,11 @@ use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
-use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::home::{check_default_home, home_sharers};
 use dfs_client::report::InvitationReport;
 use dfs_client::report::moment::{parse_span, span, utc};
-use dfs_client::{Client, ClientError, FileName, ShellCommand};
+use dfs_client::{Client, ClientError, FileName, ShellCommand, advice};
 use dfs_core::limit::INVITATION_VALIDITY_MAX_MS;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{Home, InvitationInfo, InvitedRole, JoinRefusal, Quota};
@@ -203,8 +202,8 @@ pub async fn invite(
     let is_local = |address: &HostAddress| matches!(address, HostAddress::Ip(socket) if socket.ip() == Ipv4Addr::LOCALHOST);
     if invitation.addresses.iter().all(is_local) {
         note(advice!(
-            "warning: other machines cannot reach this cluster, because its nodes use \
-                 127.0.0.1; run {}, and invite again (a container needs --network host)",
+            "warning: other machines cannot reach this cluster, because its nodes use 127.0.0.1; \
+             run {}, and invite again (a container needs --network host)",
             "set-address IP"
         ));
     }
@@ -213,9 +212,9 @@ pub async fn invite(
 
     // Only machines with disks need `--data` in the suggested command.
     let join = if matches!(invitation.role, InvitedRole::Storage | InvitedRole::Metadata) {
-        "dfs-cli join INVITATION --data DIR…"
+        advice!("{:#} --data DIR…", "join INVITATION")
     } else {
-        "dfs-cli join INVITATION"
+        advice!("{:#}", "join INVITATION")
     };
     let id = invitation.id().to_string();
     let uses = count(uses.into(), "machine", "machines");

@@ -6,7 +6,7 @@ use crate::command::{own_client_file, runtime};
 use crate::view::output::{NOTES, note};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Invitation, ShellCommand};
+use dfs_client::{Invitation, ShellCommand, advice};
 use dfs_core::types::unit::count;
 use dfs_core::wire::metadata::InvitedRole;
 use dfs_machine::disk::NamedPath;
@@ -122,7 +122,7 @@ impl JoinArgs {
         })?;
         match outlook {
             Ok(Ok(Some(outlook))) => note_outlook(&outlook),
-            _ => note("`dfs-cli status` shows which failures the cluster survives"),
+            _ => note(advice!("{} shows which failures the cluster survives", "status")),
         }
         Ok(())
     }
@@ -152,17 +152,18 @@ impl JoinArgs {
         let (cause, fix) = match role {
             InvitedRole::Storage if self.data.is_empty() => (
                 "a machine with disks",
-                "list them with --data DIR…, or use an invitation from `dfs-cli invite user`",
+                advice!("list them with --data DIR…, or use an invitation from {}", "invite user"),
             ),
             _ if (is_user || *role == InvitedRole::Gateway) && !self.data.is_empty() => {
-                ("no disks", "omit --data, or use an invitation from `dfs-cli invite storage`")
+                ("no disks", advice!("omit --data, or use an invitation from {}", "invite storage"))
             }
             _ if has_gateway_options && *role != InvitedRole::Gateway => {
-                ("no gateway", "use an invitation from `dfs-cli invite gateway`")
+                ("no gateway", advice!("use an invitation from {}", "invite gateway"))
             }
-            _ if !is_user && self.file.client_file.is_some() => {
-                ("no user", "omit --client-file, or use an invitation from `dfs-cli invite user`")
-            }
+            _ if !is_user && self.file.client_file.is_some() => (
+                "no user",
+                advice!("omit --client-file, or use an invitation from {}", "invite user"),
+            ),
             _ => return Ok(()),
         };
 

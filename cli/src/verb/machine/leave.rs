@@ -5,8 +5,8 @@ use crate::command::machine_options::MachineArgs;
 use crate::command::runtime::run_interruptible;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{ShellCommand, advice};
 use dfs_machine::directory::runs_under_systemd;
 use dfs_machine::disks::Removal;
 use dfs_machine::leave::{Departure, LeftData, last_gateways, leave};
@@ -44,9 +44,10 @@ impl LeaveArgs {
 
         run_interruptible(async |world| {
             for gateway in last_gateways(&world, &directory, &file).await {
-                note(format_args!(
-                    "warning: {gateway} will be removed with this machine, and no other gateway \
-                     is running; S3 clients need one, so add another with `dfs-cli invite gateway`"
+                note(advice!(
+                    "warning: {gateway} will be removed with this machine, and no other gateway is \
+                     running; S3 clients need one, so add another with {}",
+                    "invite gateway"
                 ));
             }
 
@@ -76,9 +77,11 @@ impl LeaveArgs {
             note(format_args!("{} {outcome}, and its service will exit{advice}", file.name));
 
             for LeftData { node, directory, removal } in remaining_data {
-                let advice =
-                    "; it had already left the cluster, so keep it until `dfs-cli fsck` succeeds";
-                let advice = if removal == Some(Removal::Earlier) { advice } else { "" };
+                let advice = advice!(
+                    "; it had already left the cluster, so keep it until {} succeeds",
+                    "fsck"
+                );
+                let advice = if removal == Some(Removal::Earlier) { advice } else { advice!("") };
                 note(format_args!("{node}'s data is still in {}{advice}", directory.display()));
             }
             Ok(())

@@ -8,12 +8,11 @@ use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
-use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::operation::bucket::remove_bucket;
 use dfs_client::report::BucketReport;
 use dfs_client::report::moment::utc;
-use dfs_client::{BucketDirectory, Client, FileName, audience};
+use dfs_client::{BucketDirectory, Client, FileName, advice, audience};
 use dfs_core::wire::metadata::{AcceptBucket, BucketAcl, BucketName, CreateBucket, FileMode};
 
 const EXAMPLES: &str = "\

@@ -8,13 +8,13 @@ use crate::verb::lab::cluster::DirectoryArgs;
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
-use dfs_client::advice;
+use dfs_client::Advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::operation::key::create_key;
 use dfs_client::report::moment::utc;
 use dfs_client::report::rfc3339;
 use dfs_client::s3::{Credentials, Endpoint, REGION, discover, key_lifetime, scope_path};
-use dfs_client::{Client, ShellCommand, World};
+use dfs_client::{Client, ShellCommand, World, advice};
 use dfs_core::wire::metadata::{AccessKeyId, AccessKeyInfo, AccessSecret, Rights, ScopeEntry};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -247,7 +247,7 @@ impl CreateArgs {
             return Some(endpoint);
         }
 
-        let advise = |advice: String| {
+        let advise = |advice: Advice| {
             if !self.json {
                 note(advice);
             }
@@ -257,15 +257,15 @@ impl CreateArgs {
         let gateways = client.admin().gateways().await.unwrap_or_default();
         let Some(&first_gateway) = gateways.first() else {
             advise(advice!(
-                "no gateway was found; replace {UNKNOWN_ENDPOINT} with a gateway's URL, or \
-                     add a gateway with {}",
+                "no gateway was found; replace {UNKNOWN_ENDPOINT} with a gateway's URL, or add a \
+                 gateway with {}",
                 "invite gateway"
             ));
             return None;
         };
 
         let Some(gateway) = discover(&gateways).await else {
-            advise(format!(
+            advise(advice!(
                 "the gateway at {first_gateway} does not respond, so check the URL below; it may \
                  be down, or listen only on loopback"
             ));
@@ -280,7 +280,7 @@ impl CreateArgs {
                  --allow-http, replace {endpoint} with {http_endpoint}"
             ));
         } else if endpoint.uses_tls() {
-            advise(format!(
+            advise(advice!(
                 "if the gateway's certificate is for a host name, use that name in {endpoint}"
             ));
         }

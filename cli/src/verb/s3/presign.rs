@@ -4,9 +4,9 @@ use crate::command::runtime::run;
 use crate::verb::lab::cluster::DirectoryArgs;
 use crate::view::output::print;
 use clap::Args;
-use dfs_client::World;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::s3::{Credentials, Endpoint, REGION, Request, object_path, presign, validity};
+use dfs_client::{World, advice};
 use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
@@ -74,7 +74,8 @@ impl PresignArgs {
         let Some(endpoint) = endpoint else {
             let s3 = self.directory.launcher(world).and_then(|launcher| launcher.s3());
             let s3 = s3.map_err(|failure| {
-                failure.hint("specify a gateway with --endpoint; see `dfs-cli s3 presign --help`")
+                failure
+                    .hint(advice!("specify a gateway with --endpoint; see {}", "s3 presign --help"))
             })?;
             return Ok((s3.endpoint(), s3.credentials));
         };
@@ -85,7 +86,7 @@ impl PresignArgs {
                 FailureKind::Usage,
                 "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set",
             )
-            .hint("`dfs-cli s3 key create` prints them")),
+            .hint(advice!("{} prints them", "s3 key create"))),
         }
     }
 }

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::blocking;
 use dfs_client::secret_file::{decode, encode};
-use dfs_client::{Client, ClientError, World, local_file};
+use dfs_client::{Client, ClientError, World, advice, local_file};
 use dfs_core::model::refusal::Refusal;
 use dfs_transport::small_file;
 use std::io::{self, IsTerminal};
@@ -96,7 +96,7 @@ async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
 async fn import(world: &World, client: &Client, path: &Path) -> Result<(), Failure> {
     let secret = decode(&read_secret(world, path).await?).ok_or_else(|| {
         Failure::new(FailureKind::Usage, "the secret must be 64 hexadecimal digits")
-            .hint("use the file written by `dfs-cli s3 secret export`")
+            .hint(advice!("use the file written by {}", "s3 secret export"))
     })?;
 
     client.access_keys().import_secret(secret).await.map_err(|error| match error {

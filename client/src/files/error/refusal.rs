@@ -35,18 +35,14 @@ pub fn explain_refusal(refusal: &Refusal) -> Advice {
         }
         Refusal::Join(JoinRefusal::IssuerLost) => advice!("run {}", "certs rotate"),
         Refusal::Join(JoinRefusal::IssuerInUse) => advice!("run {} to replace it", "certs rotate"),
-        Refusal::Join(JoinRefusal::UnknownKey) => {
-            advice!(
-                "a user needs a new invitation, and a machine needs {}",
-                "certs renew --recovery-key FILE"
-            )
-        }
-        Refusal::Join(JoinRefusal::NameInUse) => {
-            advice!(
-                "change it in machine.toml, and run {} again",
-                "certs renew --recovery-key FILE"
-            )
-        }
+        Refusal::Join(JoinRefusal::UnknownKey) => advice!(
+            "a user needs a new invitation, and a machine needs {}",
+            "certs renew --recovery-key FILE"
+        ),
+        Refusal::Join(JoinRefusal::NameInUse) => advice!(
+            "change it in machine.toml, and run {} again",
+            "certs renew --recovery-key FILE"
+        ),
         Refusal::SignOn(SignOnRefusal::NameTaken { identity, .. }) => advice!(
             "an administrator can give you a user with {}",
             ShellCommand::dfs("sign-on bind USER")

@@ -1,6 +1,8 @@
 //! Explains why a cluster has no metadata leader, or none that answers.
 
 use super::Problem;
+use crate::operator::report::words::member_fault;
+use dfs_core::advice;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::wire::metadata::{Leadership, NodeDescription};
@@ -11,7 +13,7 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
     let problem = |message: String, advice: &str| Problem {
         cause: problem::Problem::NoLeader,
         message,
-        advice: advice.to_owned(),
+        advice: advice.into(),
         command: None,
     };
 
@@ -41,7 +43,8 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
     if let Some((node, fault)) =
         members.iter().find_map(|member| Some((member.node, member.fault?)))
     {
-        return problem(too_few_votes, &format!("{} {fault}", NodeName::metadata(node)));
+        let advice = advice!("{} {}", NodeName::metadata(node).to_string(), member_fault(fault));
+        return Problem { advice, ..problem(too_few_votes, "") };
     }
 
     // A node without a vote has lost its metadata, except in a new cluster, where no node has a

@@ -4,6 +4,7 @@ use super::Problem;
 use crate::operator::report::moment::span;
 use crate::operator::report::words::disk_failure;
 use crate::operator::report::{mirror_command, mirror_copy_text, mirror_name, rfc3339};
+use dfs_core::advice;
 use dfs_core::health::{MACHINES_MIN, SPACE_LOW_PERCENT};
 use dfs_core::limit::{REPLICATION_MAX, SESSIONS_MAX};
 use dfs_core::model::WithdrawalKind;
@@ -13,6 +14,7 @@ use dfs_core::placement::erasure::{PARITY_SHARDS, SHARDS};
 use dfs_core::placement::location::DomainKind;
 use dfs_core::placement::survival::Exposure;
 use dfs_core::settings::{SettingKey, write_quorum};
+use dfs_core::types::advice::Advice;
 use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::{NodeId, NodeName};
 use dfs_core::types::shell_command::ShellCommand;
@@ -38,12 +40,12 @@ const ROTATE: &str = "certs rotate --recovery-key recovery.key";
 
 /// What to do about a problem.
 struct Remedy {
-    advice: String,
+    advice: Advice,
     command: Option<ShellCommand>,
 }
 
 /// Creates a remedy without a command.
-fn advise(advice: impl Into<String>) -> Remedy {
+fn advise(advice: impl Into<Advice>) -> Remedy {
     Remedy { advice: advice.into(), command: None }
 }
 
@@ -73,7 +75,7 @@ fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, R
     let target = status.and_then(MirrorStatus::target);
     let activity = status.and_then(|status| status.activity.as_ref());
     let failure = activity.and_then(|activity| activity.failure.as_ref());
-    let run = |advice: &str, verb| advise(advice).with_command(mirror_command(verb, status));
+    let run = |advice: Advice, verb| advise(advice).with_command(mirror_command(verb, status));
 
     match (fault, failure) {
         (MirrorFault::Unconfirmed, _) => (
@@ -82,36 +84,51 @@ fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, R
                  switched roles after the backup"
             ),
             run(
-                "check `dfs-cli mirror status` at both sites; if its role is correct, confirm it",
+                advice!(
+                    "check {} at both sites; if its role is correct, confirm it",
+                    "mirror status"
+                ),
                 "confirm",
             ),
         ),
         (MirrorFault::Differs, _) => (
             format!("the mirror of {name} differs from its source"),
             run(
-                "`dfs-cli mirror verify` lists the files; report this bug, and repair the copy",
+                advice!(
+                    "{} lists the files; report this bug, and repair the copy",
+                    "mirror verify"
+                ),
                 "resync",
             ),
         ),
         (MirrorFault::Fails, Some(failure)) => (
             format!("the mirror of {name} is failing: {}", failure.message),
-            advise(&failure.advice),
+            advise(failure.advice.as_str()),
         ),
         (MirrorFault::Late, _) if status.is_some() && target.is_none() => (
             format!("the mirror of {name} is lagging: {}", status.map_or_default(late_copies)),
-            run("check the other site; if it is permanently lost, remove its user here", "status"),
+            run(
+                advice!("check the other site; if it is permanently lost, remove its user here"),
+                "status",
+            ),
         ),
         (MirrorFault::Fails | MirrorFault::Late, _) => {
             let remedy = if target.is_some_and(|target| target.is_paused) {
-                run("it is paused; resume it", "resume")
+                run(advice!("it is paused; resume it"), "resume")
             } else if activity.is_none() {
                 run(
-                    "no machine is running it; start the service on a machine that received the \
-                     keys from `dfs-cli mirror add`",
+                    advice!(
+                        "no machine is running it; start the service on a machine that received \
+                         the keys from {}",
+                        "mirror add"
+                    ),
                     "status",
                 )
             } else {
-                run("check its rate limit and the link to the source; see its progress", "status")
+                run(
+                    advice!("check its rate limit and the link to the source; see its progress"),
+                    "status",
+                )
             };
 
             let lag = status.and_then(MirrorStatus::lag).unwrap_or_default();
@@ -166,11 +183,12 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::BackupsNotRecovered(backups) => (
             unrecovered_backups(backups),
-            advise(
+            advise(advice!(
                 "to get these changes and lose those made since the recovery, recover again with \
-                 `--from NODE:FILE --allow-older`; to destroy them, run `dfs-cli meta \
-                 discard-unknown --force`",
-            )
+                 {}; to destroy them, run {}",
+                "--from NODE:FILE --allow-older",
+                "meta discard-unknown --force"
+            ))
             .run(RECOVER),
         ),
         Reported::UnknownChunks(bytes) => (
@@ -239,7 +257,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         Reported::GatewayOverloaded(name, limit) => overloaded_gateway(name, *limit),
         Reported::UploadsRefused(reason @ Refusal::DisksFullOfTrash { .. }) => {
             let remedy = free_space(summary);
-            let advice = format!("they resume automatically; if they do not, {}", remedy.advice);
+            let advice = advice!("they resume automatically; if they do not, {}", remedy.advice);
             (format!("writes are waiting: {reason}"), Remedy { advice, ..remedy })
         }
         Reported::UploadsRefused(reason) => {
@@ -277,24 +295,28 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 "after the recovery, clients are waiting for the revocation lists of {}",
                 storage_names(nodes, summary)
             ),
-            advise(
-                "start these nodes, and run `dfs-cli set-address --metadata ADDRESS` there if the \
-                 metadata has moved; for each node that is lost",
-            )
+            advise(advice!(
+                "start these nodes, and run {} there if the metadata has moved; for each node that \
+                 is lost",
+                "set-address --metadata ADDRESS"
+            ))
             .run("certs admit --without NODE"),
         ),
         Reported::RecoveryUnconfirmed(WithdrawalKind::Rights) => (
             "the recovery may have brought back withdrawn rights or access keys, so only \
              administrators are served"
                 .to_owned(),
-            advise("check `dfs-cli certs list`, and withdraw again what must not be there; then")
-                .run("meta confirm rights"),
+            advise(advice!(
+                "check {}, and withdraw again what must not be there; then",
+                "certs list"
+            ))
+            .run("meta confirm rights"),
         ),
         Reported::RecoveryUnconfirmed(WithdrawalKind::Locks) => (
             "the recovery may have lost retentions or legal holds, so the recovered versions in \
              buckets with object lock cannot be deleted"
                 .to_owned(),
-            advise("check `dfs-cli s3 bucket list`, and set the latest locks again; then")
+            advise(advice!("check {}, and set the latest locks again; then", "s3 bucket list"))
                 .run("meta confirm locks"),
         ),
         Reported::KeysWaiting(keys) => (
@@ -317,8 +339,10 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 "write_domains_max is {domains}: acknowledged files may not survive the loss of {}",
                 count(*domains, "host", "hosts")
             ),
-            advise("raise the setting when enough hosts are back")
-                .with_command(ShellCommand::dfs("settings set").operand(format!("write_domains_max={}", write_quorum(REPLICATION_MAX)))),
+            advise("raise the setting when enough hosts are back").with_command(
+                ShellCommand::dfs("settings set")
+                    .operand(format!("write_domains_max={}", write_quorum(REPLICATION_MAX))),
+            ),
         ),
         Reported::NoLeader => (
             "the metadata nodes have no leader".to_owned(),
@@ -341,7 +365,10 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 count(*buckets, "private bucket", "private buckets")
             );
             if names.is_empty() {
-                return (message, advise("an administrator sees their names in `dfs-cli status`"));
+                return (
+                    message,
+                    advise(advice!("an administrator sees their names in {}", "status")),
+                );
             }
 
             let chmod = ShellCommand::dfs("s3 bucket chmod 0700");
@@ -452,7 +479,8 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             advise("end the sessions that are not needed; list them").run("locks"),
         ),
         Reported::AccessSecretLost => (
-            "the secret behind S3 access keys was lost in a recovery, so the keys are refused, as are sign-ins to the console with a provider"
+            "the secret behind S3 access keys was lost in a recovery, so the keys are refused, as \
+             are sign-ins to the console with a provider"
                 .to_owned(),
             advise("replace the keys and add the providers again, or import the exported secret")
                 .run("s3 secret import s3.secret"),
@@ -718,7 +746,7 @@ fn rough_time(time_ms: u64) -> String {
 ///
 /// The command only lists candidates, because a suggested command must never destroy data.
 fn free_space(summary: &ClusterSummary) -> Remedy {
-    let add_disk = "add a disk with `dfs-cli disks add`";
+    let add_disk = advice!("add a disk with {}", "disks add");
     // Mention deleted data whose space cannot be freed yet, and why.
     let pending = match (summary.pending_deletion_bytes, summary.freeing_waits) {
         (bytes @ 1.., Some(wait)) => {
@@ -730,18 +758,21 @@ fn free_space(summary: &ClusterSummary) -> Remedy {
     // Point to the snapshots or the trash, whichever uses more space.
     if summary.snapshot_bytes > summary.restorable_bytes {
         let size = ByteCount(summary.snapshot_bytes);
-        advise(format!("{pending}{add_disk}, or delete snapshots, which hold {size}; list them"))
+        advise(advice!("{pending}{}, or delete snapshots, which hold {size}; list them", add_disk))
             .run("snapshot list")
     } else if summary.restorable_bytes > 0 {
         let size = ByteCount(summary.restorable_bytes);
-        advise(format!(
-            "{pending}{add_disk}, or `dfs-cli purge` deleted files, which take up {size}; list them"
+        advise(advice!(
+            "{pending}{}, or {} deleted files, which take up {size}; list them",
+            add_disk,
+            "purge"
         ))
         .run("list --deleted")
     } else {
-        advise(format!(
-            "{pending}{add_disk}, or delete files and `dfs-cli purge` them; see what uses the \
-             space"
+        advise(advice!(
+            "{pending}{}, or delete files and {} them; see what uses the space",
+            add_disk,
+            "purge"
         ))
         .run("du")
     }
@@ -837,9 +868,10 @@ fn incomplete(metadata_nodes: u64, storage_hosts: u64) -> (String, Remedy) {
             "to survive the loss of any one machine, the cluster needs {}",
             needs.join(" and ")
         ),
-        advise(
-            "run `dfs-cli join INVITATION --data DIR` on each new machine; create the invitation",
-        )
+        advise(advice!(
+            "run {} on each new machine; create the invitation",
+            "join INVITATION --data DIR"
+        ))
         .with_command(
             ShellCommand::dfs("invite")
                 .operand(role.to_string())
@@ -869,7 +901,7 @@ fn missing_copies(summary: &ClusterSummary) -> Remedy {
     if summary.has(ProblemKind::StorageDisksFull) && all_nodes_alive && needs_space {
         let remedy = free_space(summary);
         return Remedy {
-            advice: format!("disks are full, and repair needs free space: {}", remedy.advice),
+            advice: advice!("disks are full, and repair needs free space: {}", remedy.advice),
             ..remedy
         };
     }

@@ -3,10 +3,12 @@
 use crate::files::cluster::ClusterFileError;
 use crate::files::error::{ClientError, ErrorKind, TransferFailure};
 use crate::operator::failure::{Failure, FailureKind};
+use dfs_core::advice;
 use dfs_core::health::RefusalCause;
 use dfs_core::health::maintenance::MaintenanceRisk;
 use dfs_core::model::SignOnRefusal;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::types::advice::Advice;
 use dfs_core::types::name::FileName;
 use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal, MirrorRefusal, SnapshotRefusal};
@@ -16,13 +18,23 @@ use dfs_transport::peers::CertificateFault;
 use dfs_transport::peers::UnreachableReason::{Hello, OwnCertificate, PeerCertificate};
 
 /// The advice for an invitation that does not work.
-pub const NEW_INVITATION: &str = "ask an administrator for a new one: dfs-cli invite --help";
+pub fn new_invitation() -> Advice {
+    advice!("ask an administrator for a new one: {:#}", "invite --help")
+}
+
 /// The advice for a cluster that does not respond at all.
 pub const CHECK_CLUSTER: &str = "check that the cluster is running (`systemctl status dfs` on its \
                                  machines) and that the addresses are correct";
+
 /// The advice for a file that cannot be read completely.
-pub const TRY_SALVAGE: &str = "see `dfs-cli nodes` for the state of the storage nodes; `dfs-cli \
-                               get --salvage` saves what is left of a file";
+pub fn try_salvage() -> Advice {
+    advice!(
+        "see {} for the state of the storage nodes; {} saves what is left of a file",
+        "nodes",
+        "get --salvage"
+    )
+}
+
 /// The advice for a cluster that runs an incompatible release.
 pub const USE_CLUSTER_RELEASE: &str = "use the release that the cluster runs; one of 0.3.0 or \
                                        earlier cannot be upgraded, and the changelog describes how \
@@ -60,73 +72,83 @@ impl From<ClientError> for Failure {
 }
 
 /// Returns the advice for a name that does not exist.
-pub fn where_to_look(name: &[u8]) -> &'static str {
+pub fn where_to_look(name: &[u8]) -> Advice {
     if name.contains(&b'*') {
-        "names in the cluster do not support wildcards; use a directory with -r, or --prefix for \
-         `ls` and `rm`"
+        advice!(
+            "names in the cluster do not support wildcards; use a directory with -r, or {:#} for \
+             `ls` and `rm`",
+            "--prefix"
+        )
     } else {
-        "see `dfs-cli ls` for the names that exist"
+        advice!("see {} for the names that exist", "ls")
     }
 }
 
 /// Returns one line of advice for an error, such as an option to use.
-fn hint(error: &ClientError) -> Option<String> {
-    let advice = match error {
-        ClientError::Settings(cause) => return Some(cause.fix()),
+fn hint(error: &ClientError) -> Option<Advice> {
+    Some(match error {
+        ClientError::Settings(cause) => cause.fix().into(),
         ClientError::Refused(Refusal::AccessDenied { user, right, .. }) => {
             let grant = ShellCommand::dfs("grant DIRECTORY")
                 .option("--user", &**user)
                 .option("--allow", right.to_string());
-            return Some(format!(
-                "an administrator, or a user with `manage` there, can run: {grant}"
-            ));
+            advice!("an administrator, or a user with `manage` there, can run: {:#}", grant)
         }
         ClientError::Refused(Refusal::NotObserver { user }) => {
             let add = ShellCommand::dfs("groups add observers").operand(user);
-            return Some(format!("an administrator can run: {add}"));
+            advice!("an administrator can run: {:#}", add)
         }
         ClientError::Refused(Refusal::Snapshot(
             SnapshotRefusal::NoSuchSnapshot | SnapshotRefusal::TooDeep,
-        )) => "see `dfs-cli snapshot list`",
+        )) => advice!("see {}", "snapshot list"),
         ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::ReadOnly)) => {
-            "to remove a whole snapshot, use `dfs-cli snapshot delete DIRECTORY NAME`"
+            advice!("to remove a whole snapshot, use {}", "snapshot delete DIRECTORY NAME")
         }
-        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::IsRoot)) => {
-            "see `dfs-cli snapshot list`; remove the snapshots with `dfs-cli snapshot delete \
-             DIRECTORY NAME`, and a schedule with `dfs-cli snapshot schedule DIRECTORY --off`"
-        }
+        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::IsRoot)) => advice!(
+            "see {}; remove the snapshots with {}, and a schedule with {}",
+            "snapshot list",
+            "snapshot delete DIRECTORY NAME",
+            "snapshot schedule DIRECTORY --off"
+        ),
         ClientError::Refused(Refusal::Mirror(refusal)) => mirror_hint(refusal)?,
-        ClientError::Refused(Refusal::HomeShared(_)) => {
-            "choose another --home; to share the directory, use --no-home and then `dfs-cli \
-             grant`"
-        }
+        ClientError::Refused(Refusal::HomeShared(_)) => advice!(
+            "choose another {:#}; to share the directory, use {:#} and then {}",
+            "--home",
+            "--no-home",
+            "grant"
+        ),
         ClientError::Refused(Refusal::Bucket(refusal)) => return bucket_hint(refusal),
         ClientError::Refused(Refusal::Join(refusal)) => join_hint(refusal)?,
         ClientError::Refused(Refusal::UnknownUser { .. }) => {
-            "see `dfs-cli users list`, or add it with `dfs-cli users add`"
+            advice!("see {}, or add it with {}", "users list", "users add")
         }
         ClientError::Refused(Refusal::UserExists { .. }) => {
-            "`dfs-cli users issue` creates another client file for that user"
+            advice!("{} creates another client file for that user", "users issue")
         }
         ClientError::Refused(Refusal::SignOn(SignOnRefusal::NameBound { .. })) => {
-            "choose another name; if this is the person you mean, use `dfs-cli users issue`"
+            advice!("choose another name; if this is the person you mean, use {}", "users issue")
         }
-        ClientError::Refused(Refusal::UserRemoved { .. }) => "choose another name",
+        ClientError::Refused(Refusal::UserRemoved { .. }) => advice!("choose another name"),
         ClientError::Refused(Refusal::TooManyGrants) => {
-            "add the users to a group and grant access to the group"
+            advice!("add the users to a group and grant access to the group")
         }
-        ClientError::ClusterFile(ClusterFileError::Missing { .. }) => {
-            "start one with `dfs-cli cluster up` or `dfs-cli init`, use one with `dfs-cli join`, \
-             or choose another with --cluster"
+        ClientError::ClusterFile(ClusterFileError::Missing { .. }) => advice!(
+            "start one with {} or {}, use one with {}, or choose another with {:#}",
+            "cluster up",
+            "init",
+            "join",
+            "--cluster"
+        ),
+        ClientError::ClusterFile(_) => {
+            advice!("a cluster file needs addresses, ca, certificate and key")
         }
-        ClientError::ClusterFile(_) => "a cluster file needs addresses, ca, certificate and key",
         // This error's message already says what to do.
         ClientError::Identity(IdentityError::ExposedKey { .. }) => return None,
-        ClientError::Identity(_) => "check ca, certificate and key in the cluster file",
+        ClientError::Identity(_) => advice!("check ca, certificate and key in the cluster file"),
         ClientError::Unreachable {
             cause: CallError::Unreachable(Hello(Refusal::UnsupportedVersion)),
             ..
-        } => USE_CLUSTER_RELEASE,
+        } => USE_CLUSTER_RELEASE.into(),
         ClientError::Unreachable {
             cause:
                 CallError::Unreachable(
@@ -134,175 +156,191 @@ fn hint(error: &ClientError) -> Option<String> {
                     | PeerCertificate(CertificateFault::Expired),
                 ),
             ..
-        } => {
-            "a machine needs `dfs-cli certs renew --recovery-key FILE`, an administrator `dfs-cli \
-             certs admin`, and a user a new invitation; see `dfs-cli certs renew --help`"
-        }
-        _ if error.is_metadata_disk_full() => "free up space there; see `dfs-cli status`",
-        ClientError::Unreachable { .. } => CHECK_CLUSTER,
+        } => advice!(
+            "a machine needs {}, an administrator {}, and a user a new invitation; see {}",
+            "certs renew --recovery-key FILE",
+            "certs admin",
+            "certs renew --help"
+        ),
+        _ if error.is_metadata_disk_full() => advice!("free up space there; see {}", "status"),
+        ClientError::Unreachable { .. } => CHECK_CLUSTER.into(),
         ClientError::Unavailable { .. } => {
-            "a majority of the metadata nodes must be running: see `dfs-cli status`"
+            advice!("a majority of the metadata nodes must be running: see {}", "status")
         }
         ClientError::NotFound { target } => where_to_look(target.to_string().as_bytes()),
-        ClientError::NameExists { .. } => {
-            "choose another name, delete the file first, or replace it with --overwrite"
-        }
+        ClientError::NameExists { .. } => advice!(
+            "choose another name, delete the file first, or replace it with {:#}",
+            "--overwrite"
+        ),
         ClientError::PrivateDirectoryGone { .. } => {
-            "restore the file into another private directory with --to"
+            advice!("restore the file into another private directory with {:#}", "--to")
         }
-        ClientError::SnapshotGone { .. } => {
-            "the result is incomplete; choose a snapshot from `dfs-cli snapshot list`, keep it \
-             with `dfs-cli snapshot hold`, and start again"
-        }
-        ClientError::OtherDirectory { .. } => {
-            "rename that directory and try again, or restore to another name with --to"
-        }
+        ClientError::SnapshotGone { .. } => advice!(
+            "the result is incomplete; choose a snapshot from {}, keep it with {}, and start again",
+            "snapshot list",
+            "snapshot hold"
+        ),
+        ClientError::OtherDirectory { .. } => advice!(
+            "rename that directory and try again, or restore to another name with {:#}",
+            "--to"
+        ),
         ClientError::Replaced { .. } => {
-            "run the same command again to replace the file's current contents"
+            advice!("run the same command again to replace the file's current contents")
         }
         ClientError::TooFewNodes { .. } => {
-            "see `dfs-cli nodes` and start any nodes that are missing"
+            advice!("see {} and start any nodes that are missing", "nodes")
         }
-        ClientError::Refused(Refusal::DisksFull { .. }) => {
-            "delete files and `dfs-cli purge` them, or add a storage node; `dfs-cli df` shows the \
-             space"
-        }
-        ClientError::Refused(Refusal::DisksFullOfTrash { .. }) => {
-            "try again later, or add a disk; `dfs-cli status` shows why the space has not been \
-             freed yet"
-        }
-        ClientError::Refused(Refusal::DisksFullWithSnapshots { .. }) => {
-            "add a disk, delete files and `dfs-cli purge` them, or delete snapshots; see `dfs-cli \
-             snapshot list`"
-        }
-        ClientError::TooFewDomains(_) => {
-            "see `dfs-cli nodes` and start any nodes that are missing, or accept the risk with \
-             the write_domains_max setting"
-        }
-        ClientError::Refused(Refusal::DomainNeeded(_)) => {
+        ClientError::Refused(Refusal::DisksFull { .. }) => advice!(
+            "delete files and {} them, or add a storage node; {} shows the space",
+            "purge",
+            "df"
+        ),
+        ClientError::Refused(Refusal::DisksFullOfTrash { .. }) => advice!(
+            "try again later, or add a disk; {} shows why the space has not been freed yet",
+            "status"
+        ),
+        ClientError::Refused(Refusal::DisksFullWithSnapshots { .. }) => advice!(
+            "add a disk, delete files and {} them, or delete snapshots; see {}",
+            "purge",
+            "snapshot list"
+        ),
+        ClientError::TooFewDomains(_) => advice!(
+            "see {} and start any nodes that are missing, or accept the risk with the \
+             write_domains_max setting",
+            "nodes"
+        ),
+        ClientError::Refused(Refusal::DomainNeeded(_)) => advice!(
             "add a storage node there first, or accept the risk with the write_domains_max setting"
+        ),
+        ClientError::UploadGone { .. } => {
+            advice!("if no other run is active, run the same command again")
         }
-        ClientError::UploadGone { .. } => "if no other run is active, run the same command again",
         ClientError::NodeIndispensable { risk: MaintenanceRisk::Unchecked(_), .. } => {
-            "try again when `dfs-cli status` no longer lists that node"
+            advice!("try again when {} no longer lists that node", "status")
         }
-        ClientError::NodeIndispensable { .. } => {
-            "bring other nodes back first (see `dfs-cli nodes`), or accept the outage with --force"
+        ClientError::NodeIndispensable { .. } => advice!(
+            "bring other nodes back first (see {}), or accept the outage with {:#}",
+            "nodes",
+            "--force"
+        ),
+        ClientError::InvalidReply(_) => {
+            advice!("the client and the cluster may have incompatible versions")
         }
-        ClientError::InvalidReply(_) => "the client and the cluster may have incompatible versions",
-        ClientError::RangeBeyondEnd(_) => "see `dfs-cli stat` for the size of the file",
+        ClientError::RangeBeyondEnd(_) => advice!("see {} for the size of the file", "stat"),
         ClientError::Refused(Refusal::SettingChanged) => {
-            "look at its present value, and make your change again"
+            advice!("look at its present value, and make your change again")
         }
-        ClientError::TooManyChunks => "choose a larger --chunk-size",
+        ClientError::TooManyChunks => advice!("choose a larger {:#}", "--chunk-size"),
         ClientError::ChunkUnwritable { .. } => {
-            "see `dfs-cli nodes` for the state of the storage nodes"
+            advice!("see {} for the state of the storage nodes", "nodes")
         }
         ClientError::ChunkUnreadable { attempts, .. }
             if attempts.iter().any(|(_, failure)| {
                 matches!(failure, TransferFailure::Call(CallError::Refused(Refusal::WaitingForKey)))
             }) =>
         {
-            "try again when `dfs-cli status` lists no node that is waiting for its key"
+            advice!("try again when {} lists no node that is waiting for its key", "status")
         }
-        ClientError::ChunkUnreadable { .. } => TRY_SALVAGE,
+        ClientError::ChunkUnreadable { .. } => try_salvage(),
         ClientError::SourceChanged { .. } | ClientError::SourceSize { .. } => {
-            "upload it again when nothing is writing to it"
+            advice!("upload it again when nothing is writing to it")
         }
-        ClientError::Refused(Refusal::UnknownNode) => "`dfs-cli nodes` lists all nodes",
+        ClientError::Refused(Refusal::UnknownNode) => advice!("{} lists all nodes", "nodes"),
         ClientError::Refused(Refusal::NodeNeeded { .. }) => {
-            "add a storage node first, or lower the replication setting"
+            advice!("add a storage node first, or lower the replication setting")
         }
-        ClientError::Refused(Refusal::NotPermitted) => {
-            "use a client certificate; changing settings, nodes and users needs one with the \
-             admin role"
-        }
+        ClientError::Refused(Refusal::NotPermitted) => advice!(
+            "use a client certificate; changing settings, nodes and users needs one with the admin \
+             role"
+        ),
         ClientError::Refused(Refusal::RecoveryNeeded) => {
-            "keep all data directories, and see `dfs-cli meta recover --help`"
+            advice!("keep all data directories, and see {}", "meta recover --help")
         }
-        ClientError::QuotaExceeded(excess) if excess.reserved > 0 => {
-            "`dfs-cli list --all` shows unfinished uploads, and `dfs-cli abort` cancels them; or \
-             delete files"
-        }
-        ClientError::QuotaExceeded(_) => {
-            "delete files (`dfs-cli du` shows where they are), or have the quota raised with \
-             `dfs-cli quota`"
-        }
+        ClientError::QuotaExceeded(excess) if excess.reserved > 0 => advice!(
+            "{} shows unfinished uploads, and {} cancels them; or delete files",
+            "list --all",
+            "abort"
+        ),
+        ClientError::QuotaExceeded(_) => advice!(
+            "delete files ({} shows where they are), or have the quota raised with {}",
+            "du",
+            "quota"
+        ),
         ClientError::Refused(Refusal::TrashFull) => {
-            "close deleted files in mounts, and try again in a few minutes"
+            advice!("close deleted files in mounts, and try again in a few minutes")
         }
         ClientError::Refused(Refusal::TooManyUploads) => {
-            "`dfs-cli list --all` shows them, and `dfs-cli abort` cancels them"
+            advice!("{} shows them, and {} cancels them", "list --all", "abort")
         }
         ClientError::Refused(Refusal::CrossesMark) => {
-            "choose a name on the same side of that boundary, or make a copy with `dfs-cli cp`"
+            advice!("choose a name on the same side of that boundary, or make a copy with {}", "cp")
         }
-        ClientError::Refused(Refusal::RevocationsAwaited { .. }) => {
-            "start them; if they are lost, the administrator who ran the recovery can run \
-             `dfs-cli certs admit --without NODE`"
-        }
+        ClientError::Refused(Refusal::RevocationsAwaited { .. }) => advice!(
+            "start them; if they are lost, the administrator who ran the recovery can run {}",
+            "certs admit --without NODE"
+        ),
         ClientError::Refused(Refusal::RightsUnconfirmed) => {
-            "ask an administrator to follow the advice of `dfs-cli status`"
+            advice!("ask an administrator to follow the advice of {}", "status")
         }
-        ClientError::Refused(Refusal::Revoked) => "ask an admin for a new client file",
+        ClientError::Refused(Refusal::Revoked) => advice!("ask an admin for a new client file"),
         ClientError::Refused(Refusal::TooManyRevocations) => {
-            "create a new authority, and reissue all certificates"
+            advice!("create a new authority, and reissue all certificates")
         }
-        ClientError::Refused(Refusal::Overloaded) => "try again later",
+        ClientError::Refused(Refusal::Overloaded) => advice!("try again later"),
         ClientError::Refused(Refusal::MetadataFull) => {
-            "free up space on their disks, or delete files"
+            advice!("free up space on their disks, or delete files")
         }
-        ClientError::Refused(Refusal::NodeSilent) => {
-            "start it (without the service: with --join), and check its address and certificate"
-        }
+        ClientError::Refused(Refusal::NodeSilent) => advice!(
+            "start it (without the service: with {:#}), and check its address and certificate",
+            "--join"
+        ),
         ClientError::Refused(Refusal::MajorityNeeded { .. }) => {
-            "wait until `dfs-cli status` shows the others up to date and out of maintenance"
+            advice!("wait until {} shows the others up to date and out of maintenance", "status")
         }
-        ClientError::Refused(Refusal::OutcomeUnknown) => {
+        ClientError::Refused(Refusal::OutcomeUnknown) => advice!(
             "the command was suspended or idle for too long; check the current state before you \
              run it again"
-        }
+        ),
         ClientError::Refused(Refusal::CopiesPending { .. }) => {
-            "`dfs-cli status` shows what repair is waiting for"
+            advice!("{} shows what repair is waiting for", "status")
         }
         ClientError::Refused(Refusal::CopiesLost | Refusal::CopiesConfined) => {
-            "run the same command again; only the lost chunks are sent again"
+            advice!("run the same command again; only the lost chunks are sent again")
         }
         ClientError::Refused(refusal) if matches!(refusal.cause(), RefusalCause::Cluster(_)) => {
-            "if this persists, `dfs-cli status` shows what is wrong with the cluster"
+            advice!("if this persists, {} shows what is wrong with the cluster", "status")
         }
         _ => return None,
-    };
-
-    Some(advice.to_owned())
+    })
 }
 
 /// Returns the advice for a refused mirror request, if there is any.
-fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
+fn mirror_hint(refusal: &MirrorRefusal) -> Option<Advice> {
     Some(match refusal {
-        MirrorRefusal::ReadOnly => {
-            "write to the other site; an administrator can look it up with `dfs-cli mirror status`"
-        }
+        MirrorRefusal::ReadOnly => advice!(
+            "write to the other site; an administrator can look it up with {}",
+            "mirror status"
+        ),
         MirrorRefusal::NotSource | MirrorRefusal::NotTarget | MirrorRefusal::IsTarget => {
-            "see `dfs-cli mirror status`"
+            advice!("see {}", "mirror status")
         }
-        MirrorRefusal::Paused => "run `dfs-cli mirror resume`",
-        MirrorRefusal::Unconfirmed => "see `dfs-cli mirror confirm --help`",
+        MirrorRefusal::Paused => advice!("run {}", "mirror resume"),
+        MirrorRefusal::Unconfirmed => advice!("see {}", "mirror confirm --help"),
         MirrorRefusal::RoundOpen | MirrorRefusal::NoCheckpoint => {
-            "wait for it; `dfs-cli mirror status` shows the progress"
+            advice!("wait for it; {} shows the progress", "mirror status")
         }
-        MirrorRefusal::NeedsForce => "see `dfs-cli mirror promote --help`",
+        MirrorRefusal::NeedsForce => advice!("see {}", "mirror promote --help"),
         MirrorRefusal::NotEmpty | MirrorRefusal::Diverged => {
-            "--keep NAME saves its current state as a held snapshot and continues"
+            advice!("{:#} saves its current state as a held snapshot and continues", "--keep NAME")
         }
         MirrorRefusal::TooManyUsers => {
-            "remove the user of a site that no longer exists: dfs-cli users remove NAME"
+            advice!("remove the user of a site that no longer exists: {:#}", "users remove NAME")
         }
         MirrorRefusal::TooManySnapshots => {
-            "release the held snapshots; see `dfs-cli snapshot list`"
+            advice!("release the held snapshots; see {}", "snapshot list")
         }
-        MirrorRefusal::NestedRoot => "see `dfs-cli snapshot list`",
-        MirrorRefusal::Superseded => "run the same command again",
+        MirrorRefusal::NestedRoot => advice!("see {}", "snapshot list"),
+        MirrorRefusal::Superseded => advice!("run the same command again"),
         MirrorRefusal::OtherUser | MirrorRefusal::IsCheckpoint => {
             return None;
         }
@@ -310,62 +348,68 @@ fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
 }
 
 /// Returns the advice for a refused bucket or access key request, if there is any.
-fn bucket_hint(refusal: &BucketRefusal) -> Option<String> {
-    let advice = match refusal {
+fn bucket_hint(refusal: &BucketRefusal) -> Option<Advice> {
+    Some(match refusal {
         BucketRefusal::TooManyBuckets { user, .. } => {
             let set = ShellCommand::dfs("users set").operand(user).words("--buckets N");
-            return Some(format!("an administrator can run: {set}"));
+            advice!("an administrator can run: {:#}", set)
         }
         BucketRefusal::NotAccepted(bucket) => {
             let confirm = ShellCommand::dfs("s3 bucket confirm").operand(bucket.name.clone());
-            return Some(format!(
-                "if you meant another directory, choose another name; to accept the bucket for \
-                 all users, an administrator can run: {confirm}"
-            ));
+            advice!(
+                "if you meant another directory, choose another name; to accept the bucket for all \
+                 users, an administrator can run: {:#}",
+                confirm
+            )
         }
-        BucketRefusal::RemovedBucketsFull => "an administrator can run: dfs-cli purge -r BUCKET",
-        BucketRefusal::NoSuchBucket => "see `dfs-cli s3 bucket list`",
+        BucketRefusal::RemovedBucketsFull => {
+            advice!("an administrator can run: {:#}", "purge -r BUCKET")
+        }
+        BucketRefusal::NoSuchBucket => advice!("see {}", "s3 bucket list"),
         BucketRefusal::NameTaken => {
-            "choose another name; `dfs-cli s3 bucket adopt` turns a directory into a bucket"
+            advice!("choose another name; {} turns a directory into a bucket", "s3 bucket adopt")
         }
-        BucketRefusal::NotEmpty => {
-            "delete its objects and versions first, or keep its files with --keep-files"
-        }
+        BucketRefusal::NotEmpty => advice!(
+            "delete its objects and versions first, or keep its files with {:#}",
+            "--keep-files"
+        ),
         BucketRefusal::IsBucket => {
-            "`dfs-cli s3 bucket remove --keep-files` turns it into an ordinary directory"
+            advice!("{} turns it into an ordinary directory", "s3 bucket remove --keep-files")
         }
         BucketRefusal::NoSuchAccessKey
         | BucketRefusal::AccessKeyExists
-        | BucketRefusal::TooManyAccessKeys => "see `dfs-cli s3 key list`",
-        BucketRefusal::TooManyLinks => "revoke the links that you no longer need",
+        | BucketRefusal::TooManyAccessKeys => advice!("see {}", "s3 key list"),
+        BucketRefusal::TooManyLinks => advice!("revoke the links that you no longer need"),
         _ => return None,
-    };
-    Some(advice.to_owned())
+    })
 }
 
 /// Returns the advice for a refused request about invitations or cluster membership, if there is
 /// any.
-fn join_hint(refusal: &JoinRefusal) -> Option<&'static str> {
+fn join_hint(refusal: &JoinRefusal) -> Option<Advice> {
     Some(match refusal {
         JoinRefusal::UnknownInvitation
         | JoinRefusal::Expired
         | JoinRefusal::UsedUp
-        | JoinRefusal::Revoked => NEW_INVITATION,
-        JoinRefusal::OtherRole => "adding disks requires a storage or metadata invitation",
-        JoinRefusal::ClockDiffers(_) => SET_CLOCK,
-        JoinRefusal::NoIssuer => {
-            "use `dfs-cli certs issue` and `dfs-cli users add`; `dfs-cli init` creates a cluster \
-             with invitations"
-        }
+        | JoinRefusal::Revoked => new_invitation(),
+        JoinRefusal::OtherRole => advice!("adding disks requires a storage or metadata invitation"),
+        JoinRefusal::ClockDiffers(_) => SET_CLOCK.into(),
+        JoinRefusal::NoIssuer => advice!(
+            "use {} and {}; {} creates a cluster with invitations",
+            "certs issue",
+            "users add",
+            "init"
+        ),
         JoinRefusal::TooManyInvitations => {
-            "wait until some expire, and use --uses to share one invitation"
+            advice!("wait until some expire, and use {:#} to share one invitation", "--uses")
         }
-        JoinRefusal::UnknownHost => {
-            "`dfs-cli certs list` shows the hosts; after a recovery, run `dfs-cli certs renew \
-             --recovery-key FILE` on the machine"
-        }
+        JoinRefusal::UnknownHost => advice!(
+            "{} shows the hosts; after a recovery, run {} on the machine",
+            "certs list",
+            "certs renew --recovery-key FILE"
+        ),
         JoinRefusal::HostHasNode(_) => {
-            "remove it first, with `dfs-cli nodes remove` or `dfs-cli meta remove`"
+            advice!("remove it first, with {} or {}", "nodes remove", "meta remove")
         }
         _ => return None,
     })
@@ -388,8 +432,8 @@ pub fn of_directory(error: ClientError, name: &FileName) -> Failure {
         .hint("choose another name"),
         ClientError::Refused(refusal @ Refusal::DirectoryNotEmpty) => {
             Failure::new(FailureKind::Refused, format_args!("cannot remove {name}: {refusal}"))
-                .hint(format_args!(
-                    "delete it and everything in it: {}",
+                .hint(advice!(
+                    "delete it and everything in it: {:#}",
                     ShellCommand::dfs("delete -r").path(name.prefix())
                 ))
         }
@@ -428,7 +472,7 @@ mod tests {
             (failure.kind, failure.message.as_str()),
             (FailureKind::AlreadyExists, "a already exists")
         );
-        assert!(failure.hint.is_some_and(|hint| hint.contains("--overwrite")));
+        assert!(failure.hint.is_some_and(|hint| hint.to_string().contains("--overwrite")));
         assert_eq!(Failure::from(ClientError::Stopped).hint, None);
     }
 
@@ -440,6 +484,6 @@ mod tests {
 
         assert_eq!(failure.kind, FailureKind::Refused);
         assert!(failure.message.contains("releases that cannot work together"));
-        assert!(failure.hint.is_some_and(|hint| hint.contains("changelog")));
+        assert!(failure.hint.is_some_and(|hint| hint.to_string().contains("changelog")));
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::admin::boundary::{BoundaryKind, CrossedBoundary, CrossingDirection, CrossingItem};
 use crate::operator::failure::{Failure, FailureKind};
+use dfs_core::advice;
 use dfs_core::types::name::FileName;
 use dfs_core::types::shell_command::ShellCommand;
 
@@ -36,8 +37,9 @@ pub fn of_crossing(from: &FileName, boundary: &CrossedBoundary) -> Failure {
     let command = ShellCommand::dfs(command);
     let message =
         format!("cannot move {from} {direction} {directory}, which {property}: {obstacle}");
-    Failure::new(FailureKind::Refused, message).hint(format_args!(
-        "copy it with `{command}`, and delete the source once that has succeeded; grants, \
-         quotas and snapshots are not copied"
+    Failure::new(FailureKind::Refused, message).hint(advice!(
+        "copy it with {}, and delete the source once that has succeeded; grants, quotas and \
+         snapshots are not copied",
+        command
     ))
 }

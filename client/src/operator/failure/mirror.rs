@@ -3,37 +3,57 @@
 use crate::admin::mirror::MirrorError;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::operator::failure::{Failure, FailureKind};
+use dfs_core::advice;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::types::advice::Advice;
 use dfs_core::wire::metadata::{MirrorFailure, MirrorRefusal};
 
 /// The advice when the source and the target have no identical snapshot to continue from.
-const RESYNC: &str =
-    "`dfs-cli mirror resync DIRECTORY` compares both trees, and keeps the last snapshot";
+fn resync() -> Advice {
+    advice!("{} compares both trees, and keeps the last snapshot", "mirror resync DIRECTORY")
+}
+
 /// The advice when the source cluster no longer accepts the mirror's key.
-const NEW_KEY: &str = "if that is not intended, run `dfs-cli mirror allow` at the source, and \
-                       `dfs-cli mirror add` here with its invitation";
+fn new_key() -> Advice {
+    advice!(
+        "if that is not intended, run {} at the source, and {} here with its invitation",
+        "mirror allow",
+        "mirror add"
+    )
+}
+
 /// The advice when the source directory no longer has the path for which the mirror was set up.
-const MOVED: &str = "move it back, or run `dfs-cli mirror allow` at the source for the directory \
-                     to follow; use its invitation here with `dfs-cli mirror add` for the moved \
-                     directory, or with `dfs-cli mirror resync DIRECTORY --from INVITATION` for \
-                     one that has replaced it";
+fn moved() -> Advice {
+    advice!(
+        "move it back, or run {} at the source for the directory to follow; use its invitation \
+         here with {} for the moved directory, or with {} for one that has replaced it",
+        "mirror allow",
+        "mirror add",
+        "mirror resync DIRECTORY --from INVITATION"
+    )
+}
 
 impl From<MirrorError> for Failure {
     fn from(error: MirrorError) -> Failure {
         let message = error.to_string();
-        let refused = |hint: &str| Failure::new(FailureKind::Refused, &message).hint(hint);
+        let refused = |hint: Advice| Failure::new(FailureKind::Refused, &message).hint(hint);
 
         match error {
             MirrorError::Local(error) if error.kind() == ErrorKind::Quota => Failure::from(error)
-                .hint("raise the limit with `dfs-cli mirror prepare`, `dfs-cli quota` or, for a user, \
-                 `dfs-cli users set`; or delete files at the source"),
+                .hint(advice!(
+                    "raise the limit with {}, {} or, for a user, {}; or delete files at the source",
+                    "mirror prepare",
+                    "quota",
+                    "users set"
+                )),
             MirrorError::Local(ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep)) => {
-                refused(
+                refused(advice!(
                     "shorten the name at the source, or move the target to a shorter one; if the \
-                     name has only been moved, run `dfs-cli mirror resync DIRECTORY`",
-                )
+                     name has only been moved, run {}",
+                    "mirror resync DIRECTORY"
+                ))
             }
-            MirrorError::HasTarget(_) => refused("see `dfs-cli mirror status`"),
+            MirrorError::HasTarget(_) => refused(advice!("see {}", "mirror status")),
             MirrorError::Local(error) => error.into(),
             MirrorError::Snapshot(error) => error.into(),
             MirrorError::Rollback(error) => error.into(),
@@ -50,23 +70,31 @@ impl From<MirrorError> for Failure {
                 let hint = source_hint(&error);
                 Failure { message, ..Failure::from(error).hint(hint) }
             }
-            MirrorError::NoCommonSnapshot | MirrorError::Differs => refused(RESYNC),
-            MirrorError::ReservedName | MirrorError::KeptBucket => refused("rename it at the source"),
-            MirrorError::OtherSource => refused(
-                "to follow a source that was recreated, run `dfs-cli mirror resync DIRECTORY \
-                 --from INVITATION`",
-            ),
-            MirrorError::SourceMoved { .. } => refused(MOVED),
-            MirrorError::NotDemoted => refused(
-                "run `dfs-cli mirror demote` there first; if it is permanently lost, use --force",
-            ),
-            MirrorError::HasVersions => {
-                refused("use --current-only to copy only the current objects")
+            MirrorError::NoCommonSnapshot | MirrorError::Differs => refused(resync()),
+            MirrorError::ReservedName | MirrorError::KeptBucket => {
+                refused(advice!("rename it at the source"))
             }
-            MirrorError::DropsEncryption => refused(
-                "use a cluster from `dfs-cli init --encrypt`, or accept this with --allow-unencrypted",
-            ),
-            MirrorError::OrdinaryUser(_) => refused("choose a new name for the other site"),
+            MirrorError::OtherSource => refused(advice!(
+                "to follow a source that was recreated, run {}",
+                "mirror resync DIRECTORY --from INVITATION"
+            )),
+            MirrorError::SourceMoved { .. } => refused(moved()),
+            MirrorError::NotDemoted => refused(advice!(
+                "run {} there first; if it is permanently lost, use {:#}",
+                "mirror demote",
+                "--force"
+            )),
+            MirrorError::HasVersions => {
+                refused(advice!("use {:#} to copy only the current objects", "--current-only"))
+            }
+            MirrorError::DropsEncryption => refused(advice!(
+                "use a cluster from {}, or accept this with {:#}",
+                "init --encrypt",
+                "--allow-unencrypted"
+            )),
+            MirrorError::OrdinaryUser(_) => {
+                refused(advice!("choose a new name for the other site"))
+            }
             MirrorError::Diverged(_) => {
                 Failure::from(ClientError::Refused(MirrorRefusal::Diverged.into()))
             }
@@ -75,25 +103,28 @@ impl From<MirrorError> for Failure {
 }
 
 /// Returns the advice for a failed request to the mirror's source cluster.
-fn source_hint(error: &ClientError) -> &'static str {
+fn source_hint(error: &ClientError) -> Advice {
     match (error, error.kind()) {
         (ClientError::Refused(Refusal::Mirror(MirrorRefusal::Unconfirmed)), _) => {
-            "run `dfs-cli mirror confirm` at the source, if the sites have not switched roles"
+            advice!("run {} at the source, if the sites have not switched roles", "mirror confirm")
         }
-        (ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots)), _) => {
-            "release the mirror's held snapshots at the source; see `dfs-cli snapshot list` there"
-        }
+        (ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots)), _) => advice!(
+            "release the mirror's held snapshots at the source; see {} there",
+            "snapshot list"
+        ),
         (ClientError::Refused(Refusal::Mirror(_)), _)
-        | (_, ErrorKind::Denied | ErrorKind::NotFound | ErrorKind::Local) => NEW_KEY,
-        (_, ErrorKind::Unavailable) => {
+        | (_, ErrorKind::Denied | ErrorKind::NotFound | ErrorKind::Local) => new_key(),
+        (_, ErrorKind::Unavailable) => advice!(
             "check the source, and that UDP reaches all its nodes; if it is permanently lost, see \
-             `dfs-cli mirror promote --help`"
-        }
-        (ClientError::ChunkUnreadable { .. }, _) => {
-            "see `dfs-cli status` at the source; the mirror continues once the file is readable, \
-             replaced or deleted there"
-        }
-        _ => "see `dfs-cli status` at the source",
+             {}",
+            "mirror promote --help"
+        ),
+        (ClientError::ChunkUnreadable { .. }, _) => advice!(
+            "see {} at the source; the mirror continues once the file is readable, replaced or \
+             deleted there",
+            "status"
+        ),
+        _ => advice!("see {} at the source", "status"),
     }
 }
 
@@ -102,7 +133,7 @@ pub fn of_mirror(error: MirrorError) -> MirrorFailure {
     let Failure { message, hint, .. } = error.into();
     MirrorFailure {
         message,
-        advice: hint.unwrap_or_else(|| "the mirror retries automatically".to_owned()),
+        advice: hint.map_or("the mirror retries automatically".to_owned(), |hint| hint.to_string()),
     }
 }
 

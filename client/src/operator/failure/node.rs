@@ -4,6 +4,7 @@
 use crate::admin::cluster::{NodeLookupError, PrecautionError};
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::words::names;
+use dfs_core::advice;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::shell_command::ShellCommand;
 
@@ -11,13 +12,13 @@ impl From<NodeLookupError> for Failure {
     fn from(error: NodeLookupError) -> Failure {
         let hint = match error {
             NodeLookupError::Request(cause) => return cause.into(),
-            NodeLookupError::NoSuchNode(_) => "`dfs-cli nodes` lists all nodes",
-            NodeLookupError::NoSuchDisk { .. } => {
-                "`dfs-cli nodes` lists all disks; refer to a removed node by its number, as in \
-                 storage-3"
-            }
+            NodeLookupError::NoSuchNode(_) => advice!("{} lists all nodes", "nodes"),
+            NodeLookupError::NoSuchDisk { .. } => advice!(
+                "{} lists all disks; refer to a removed node by its number, as in storage-3",
+                "nodes"
+            ),
             NodeLookupError::EmptyHost | NodeLookupError::EmptyZone => {
-                "`dfs-cli nodes` shows their locations"
+                advice!("{} shows their locations", "nodes")
             }
         };
 
@@ -32,37 +33,43 @@ impl From<PrecautionError> for Failure {
         match error {
             PrecautionError::Request(cause) => cause.into(),
             PrecautionError::Lookup(cause) => cause.into(),
-            PrecautionError::NotDrained(node) => refusal.hint(format_args!(
-                "run `{}` first; if it has just stopped, wait until `dfs-cli nodes` shows it as \
-                 dead",
-                ShellCommand::dfs("drain").operand(node.to_string())
+            PrecautionError::NotDrained(node) => refusal.hint(advice!(
+                "run {} first; if it has just stopped, wait until {} shows it as dead",
+                ShellCommand::dfs("drain").operand(node.to_string()),
+                "nodes"
             )),
-            PrecautionError::HasLastCopies { .. } => refusal.hint(
-                "start and drain it, or abandon these files with --force; `dfs-cli fsck` lists \
-                 the ones that have a name",
-            ),
-            PrecautionError::TooFewZones { .. } => refusal.hint(
-                "add a zone, or use --force; the failure of one zone would then destroy several \
+            PrecautionError::HasLastCopies { .. } => refusal.hint(advice!(
+                "start and drain it, or abandon these files with {:#}; {} lists the ones that have \
+                 a name",
+                "--force",
+                "fsck"
+            )),
+            PrecautionError::TooFewZones { .. } => refusal.hint(advice!(
+                "add a zone, or use {:#}; the failure of one zone would then destroy several \
                  copies of a chunk",
-            ),
+                "--force"
+            )),
             PrecautionError::UnknownKeys(nodes) => {
                 let message = format!(
                     "this would lock out {}: the cluster does not know their keys",
                     names(&nodes)
                 );
-                Failure::new(FailureKind::Refused, message).hint(
-                    "run `dfs-cli certs renew --recovery-key FILE` on their machines first; if \
-                     they are not yours, add --force",
-                )
+                Failure::new(FailureKind::Refused, message).hint(advice!(
+                    "run {} on their machines first; if they are not yours, add {:#}",
+                    "certs renew --recovery-key FILE",
+                    "--force"
+                ))
             }
-            PrecautionError::StripesDoNotFit(_) => refusal.hint(
-                "add a disk with `dfs-cli disks add`, or run `dfs-cli erasure off` and wait for \
-                 the copies",
-            ),
-            PrecautionError::TooLittleSpace(_) => refusal.hint(
-                "add a disk with `dfs-cli disks add`, or delete and purge files; `dfs-cli drain` \
-                 skips this check",
-            ),
+            PrecautionError::StripesDoNotFit(_) => refusal.hint(advice!(
+                "add a disk with {}, or run {} and wait for the copies",
+                "disks add",
+                "erasure off"
+            )),
+            PrecautionError::TooLittleSpace(_) => refusal.hint(advice!(
+                "add a disk with {}, or delete and purge files; {} skips this check",
+                "disks add",
+                "drain"
+            )),
         }
     }
 }

@@ -4,21 +4,29 @@ use crate::admin::rollback::IncompleteRollback;
 use crate::files::error::ErrorKind;
 use crate::files::tree::snapshot::SnapshotError;
 use crate::operator::failure::{Failure, FailureKind};
+use dfs_core::advice;
+use dfs_core::types::advice::Advice;
 use dfs_core::wire::metadata::SnapshotRefusal;
 
 /// The advice for a restore whose undo snapshot was refused.
-const WITHOUT_UNDO: &str = "nothing was changed; --to NAME restores a copy, and --no-undo restores \
-                            in place and keeps the replaced files only in the trash";
+fn without_undo() -> Advice {
+    advice!(
+        "nothing was changed; {:#} restores a copy, and {:#} restores in place and keeps the \
+         replaced files only in the trash",
+        "--to NAME",
+        "--no-undo"
+    )
+}
 
 impl From<SnapshotError> for Failure {
     fn from(error: SnapshotError) -> Failure {
         match error {
             SnapshotError::Request(cause) => cause.into(),
             SnapshotError::NoUndo(SnapshotRefusal::NotSnapshotter) => {
-                Failure::new(FailureKind::Denied, error).hint(WITHOUT_UNDO)
+                Failure::new(FailureKind::Denied, error).hint(without_undo())
             }
             SnapshotError::NoUndo(_) => {
-                Failure::new(FailureKind::Refused, error).hint(WITHOUT_UNDO)
+                Failure::new(FailureKind::Refused, error).hint(without_undo())
             }
             SnapshotError::CrossingLinks(_) => Failure::new(FailureKind::Refused, error).hint(
                 "replace them with copies, or snapshot a directory that contains all their names",

@@ -6,13 +6,20 @@
 use crate::files::client::Client;
 use crate::files::error::ErrorKind;
 use crate::operator::failure::{Failure, FailureKind};
+use dfs_core::advice;
+use dfs_core::types::advice::Advice;
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{BucketName, FileInfo};
 
 /// The advice for an unfinished file.
-pub const FINISH_FILE: &str = "wait for its writer; if that has died, `sync FILE` on a mount \
-                               accepts the file as it is, `dfs-cli undelete --overwrite` takes its \
-                               old contents from the trash, and `dfs-cli rm` deletes it";
+pub fn finish_file() -> Advice {
+    advice!(
+        "wait for its writer; if that has died, `sync FILE` on a mount accepts the file as it is, \
+         {} takes its old contents from the trash, and {} deletes it",
+        "undelete --overwrite",
+        "rm"
+    )
+}
 
 /// Fails if `file` is unfinished, and `name` is in a bucket of the cluster of `client`.
 ///
@@ -35,7 +42,7 @@ pub async fn check_finished(
     match client.buckets().find(&bucket).await {
         Ok(_) => {
             let message = format!("{} is unfinished, so {consequence}", file.name);
-            Err(Failure::new(FailureKind::Refused, message).hint(FINISH_FILE))
+            Err(Failure::new(FailureKind::Refused, message).hint(finish_file()))
         }
         Err(error) if error.kind() == ErrorKind::Unavailable => Err(error.into()),
         // The directory is no bucket, or the caller has no rights in it.

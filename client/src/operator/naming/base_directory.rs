@@ -1,6 +1,7 @@
 //! The directories in which this program keeps a user's files (XDG Base Directory Specification).
 
 use crate::operator::failure::{Failure, FailureKind};
+use dfs_core::advice;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -42,7 +43,10 @@ impl BaseDirectory {
 
         base.map(|base| base.join("dfs")).ok_or_else(|| {
             Failure::new(FailureKind::Usage, format_args!("neither HOME nor {xdg_variable} is set"))
-                .hint("set one of them, or specify the cluster's path with --cluster")
+                .hint(advice!(
+                    "set one of them, or specify the cluster's path with {:#}",
+                    "--cluster"
+                ))
         })
     }
 }

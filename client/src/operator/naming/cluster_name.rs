@@ -7,6 +7,7 @@
 
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::naming::base_directory::BaseDirectory;
+use dfs_core::advice;
 use dfs_core::types::shell_command::ShellCommand;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -121,8 +122,8 @@ impl ClusterNames {
                 FailureKind::AlreadyExists,
                 format_args!("{name} is already the name of {}", existing_path.display()),
             )
-            .hint(format_args!(
-                "choose another name, or run `{}` first",
+            .hint(advice!(
+                "choose another name, or run {} first",
                 ShellCommand::dfs("cluster forget").operand(name.to_string())
             ))),
             None => Err(Failure::local_file("create", &entry, &cause)),
@@ -152,11 +153,12 @@ impl ClusterNames {
 
         if known_names.is_empty() {
             let add = ShellCommand::dfs("cluster add").operand(name.to_string()).operand("PATH");
-            return failure.hint(format_args!("assign the name with `{add}`"));
+            return failure.hint(advice!("assign the name with {}", add));
         }
-        failure.hint(format_args!(
-            "the known names are {}; `dfs-cli cluster add` adds one",
-            known_names.join(", ")
+        failure.hint(advice!(
+            "the known names are {}; {} adds one",
+            known_names.join(", "),
+            "cluster add"
         ))
     }
 }
@@ -189,7 +191,7 @@ mod tests {
         names.add(&prod, Path::new("/a")).unwrap();
         assert_eq!(names.add(&prod, Path::new("/b")).unwrap_err().kind, FailureKind::AlreadyExists);
         assert_eq!(names.all(), [(prod.clone(), PathBuf::from("/a"))]);
-        assert!(names.unknown(&"test".parse().unwrap()).hint.unwrap().contains("prod"));
+        assert!(names.unknown(&"test".parse().unwrap()).hint.unwrap().to_string().contains("prod"));
 
         assert_eq!(names.forget(&prod).unwrap(), Path::new("/a"));
         assert_eq!(names.forget(&prod).unwrap_err().kind, FailureKind::NotFound);

@@ -39,9 +39,9 @@ impl Location {
             && !text.as_bytes().starts_with(S3_SCHEME.as_bytes())
             && let Err(failure) = name.path()
         {
-            let advice = failure.hint.as_ref().map_or_default(|hint| format!("{hint}; "));
-            return Err(failure
-                .hint(format_args!("{advice}begin other names with ./ or {CURRENT_CLUSTER}:")));
+            return Err(
+                failure.add_hint(format_args!("begin other names with ./ or {CURRENT_CLUSTER}:"))
+            );
         }
 
         RemotePath::from_argument(text).map(Location::Cluster)

@@ -11,6 +11,8 @@ use crate::files::client::Client;
 use crate::files::error::ClientError;
 use crate::operator::failure::{Failure, FailureKind, where_to_look};
 use crate::operator::naming::cluster_name::{CURRENT_CLUSTER, ClusterName};
+use dfs_core::advice;
+use dfs_core::types::advice::Advice;
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::{FileName, InvalidName, NameBytes};
 use dfs_core::types::shell_command::ShellCommand;
@@ -164,8 +166,8 @@ impl RemotePath {
 
     fn ambiguity(&self) -> Failure {
         let message = format!("/{self} could be a path on this machine or in the cluster");
-        Failure::new(FailureKind::Usage, message).hint(format_args!(
-            "if you mean the cluster, leave out the leading slash: {}",
+        Failure::new(FailureKind::Usage, message).hint(advice!(
+            "if you mean the cluster, leave out the leading slash: {:#}",
             self.add_to(ShellCommand::default())
         ))
     }
@@ -182,8 +184,9 @@ impl RemotePath {
             && let Some((Some(cluster), _)) = split_cluster(name.as_bytes(), |_| true)
         {
             let spelling = NameBytes::concat(&[CURRENT_CLUSTER.as_bytes(), b":", &self.bytes()]);
-            let hint = format!(
-                "see `dfs-cli cluster list`; for a name with a colon, write {}",
+            let hint = advice!(
+                "see {}; for a name with a colon, write {:#}",
+                "cluster list",
                 ShellCommand::default().operand(spelling)
             );
             return Err(Failure::new(
@@ -205,11 +208,14 @@ impl RemotePath {
 
         match client.tree().find(bucket.clone()).await.map_err(Failure::from) {
             Ok(Some(ListEntry::Directory(_))) => Ok(()),
-            Ok(_) => Err(Failure::new(
-                FailureKind::NotFound,
-                format_args!("no such bucket: {bucket}"),
-            )
-            .hint("see `dfs-cli s3 bucket list`, or create it with `dfs-cli s3 bucket create`")),
+            Ok(_) => {
+                Err(Failure::new(FailureKind::NotFound, format_args!("no such bucket: {bucket}"))
+                    .hint(advice!(
+                        "see {}, or create it with {}",
+                        "s3 bucket list",
+                        "s3 bucket create"
+                    )))
+            }
             // Let the write report which permission is missing.
             Err(failure) if failure.kind == FailureKind::Denied => Ok(()),
             Err(failure) => Err(failure),
@@ -256,7 +262,7 @@ impl RemotePath {
                 FailureKind::Usage,
                 "this command does not accept the root directory or an empty name",
             )
-            .hint("specify a file or directory; `dfs-cli ls` shows them")
+            .hint(advice!("specify a file or directory; {} shows them", "ls"))
         })
     }
 
@@ -333,7 +339,7 @@ impl RemotePath {
     pub async fn with_file<T>(
         &self,
         client: &Client,
-        hint: &str,
+        hint: impl Into<Advice>,
         action: impl AsyncFnOnce(FileName) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
         // Return the action's result right away, unless the file was not found.

@@ -7,6 +7,7 @@ use crate::files::client::Client;
 use crate::operator::failure::{Failure, no_such_node};
 use crate::operator::report::moment::{span, span_ms};
 use crate::operator::report::{NodeDetailReport, words};
+use dfs_core::advice;
 use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::membership::SlowPeer;
@@ -33,10 +34,11 @@ impl NodeDetail {
     ) -> Result<NodeDetail, Failure> {
         let unknown = || no_such_node(name);
         if name.role == Role::Gateway {
-            return Err(unknown().hint(
-                "there are no details for gateways; `dfs-cli nodes` lists the gateways that \
-                     run on joined machines",
-            ));
+            return Err(unknown().hint(advice!(
+                "there are no details for gateways; {} lists the gateways that run on joined \
+                 machines",
+                "nodes"
+            )));
         }
 
         let (leader_view, address) = if name.role == Role::Metadata {

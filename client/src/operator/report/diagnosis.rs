@@ -49,7 +49,7 @@ impl From<&Problem> for ProblemReport {
             kind: cause.kind().name(),
             severity: cause.severity().word(),
             message,
-            advice,
+            advice: advice.to_string(),
             command,
         }
     }

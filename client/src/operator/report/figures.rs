@@ -2,6 +2,7 @@
 
 use crate::operator::report::moment::{span, span_ms};
 use crate::operator::report::words;
+use dfs_core::advice;
 use dfs_core::health::ServiceMargin;
 use dfs_core::model::HealthCause;
 use dfs_core::placement::location::LEVELS;
@@ -233,7 +234,7 @@ fn storage(summary: &ClusterSummary) -> String {
     // The summary lists a limited number of unhealthy nodes, and only counts the rest.
     match summary.storage_troubled_more {
         0 => text,
-        more => text + &format!("\nand {more} more: see `dfs-cli nodes`"),
+        more => text + &advice!("\nand {more} more: see {}", "nodes").to_string(),
     }
 }
 

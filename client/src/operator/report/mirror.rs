@@ -3,6 +3,7 @@
 use super::moment::{span, utc};
 use super::rfc3339;
 use crate::admin::mirror::{MirrorVerification, mirror_name};
+use dfs_core::advice;
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::whole_milliseconds;
 use dfs_core::types::unit::{ByteCount, count};
@@ -262,9 +263,11 @@ pub fn mirror_details(status: &MirrorStatus) -> Vec<(&'static str, String)> {
         });
 
         let no_host = || {
-            "no machine; start the service on a machine that received the keys from `dfs-cli \
-             mirror add`"
-                .to_owned()
+            advice!(
+                "no machine; start the service on a machine that received the keys from {}",
+                "mirror add"
+            )
+            .to_string()
         };
         lines.extend([
             ("source", Some(format!("the cluster {}", target.source.cluster))),

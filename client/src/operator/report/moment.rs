@@ -3,6 +3,8 @@
 use crate::files::client::Client;
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::{format_utc, parse_utc};
+use dfs_core::advice;
+use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::types::time::{FileTime, WallTime, whole_milliseconds};
 use dfs_core::types::unit::{InvalidTime, Milliseconds};
 use std::time::Duration;
@@ -66,7 +68,7 @@ impl Moment {
     /// # Errors
     /// The leader does not respond, or the moment is in the future. The hint then names `option`,
     /// the argument that it came from.
-    pub async fn resolve(self, client: &Client, option: &str) -> Result<WallTime, Failure> {
+    pub async fn resolve(self, client: &Client, option: &'static str) -> Result<WallTime, Failure> {
         let start = Instant::now();
         let now = client.joining().probe(Vec::new()).await?.time;
 
@@ -81,7 +83,11 @@ impl Moment {
                 FailureKind::Usage,
                 format_args!("{} UTC is in the future", utc(time)),
             )
-            .hint(format_args!("specify {option} in UTC, where the time is now {}", utc(now)))),
+            .hint(advice!(
+                "specify {:#} in UTC, where the time is now {}",
+                ShellCommand::new(option),
+                utc(now)
+            ))),
         }
     }
 }

@@ -2,13 +2,15 @@
 
 use super::moment::{span, span_ms};
 use crate::admin::cluster::NodeReport;
+use dfs_core::advice;
 use dfs_core::model::{BalanceState, BalanceSummary, HostDisk, WaitReason};
 use dfs_core::placement::capacity::StorageLoad;
+use dfs_core::types::advice::Advice;
 use dfs_core::types::id::{ChunkIndex, NodeId, NodeName};
 use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{
-    ActorInfo, ChunkExplanation, ExplainChunks, Extent, FileType, GatewayInfo, MetadataNodeInfo,
-    NodeMode, NodeVerdict, RepairSummary, StorageNodeInfo,
+    ActorInfo, ChunkExplanation, ExplainChunks, Extent, FileType, GatewayInfo, MemberFault,
+    MetadataNodeInfo, NodeMode, NodeVerdict, RepairSummary, StorageNodeInfo,
 };
 use rustix::fs::{major, minor};
 use std::collections::BTreeSet;
@@ -27,17 +29,17 @@ pub fn chunk_range(extent: &Extent) -> ExplainChunks {
 }
 
 /// Returns advice for the operator about a chunk's missing, misplaced or surplus replicas.
-pub fn next_for_chunk(explanation: &ChunkExplanation) -> &'static str {
+pub fn next_for_chunk(explanation: &ChunkExplanation) -> Advice {
     // `waits` is the reason why a needed repair has not finished. `live` counts the live replicas.
     match explanation.waits {
         Some(reason) => repair_advice(reason),
         None if explanation.is_misplaced => {
-            "a copy should move to another failure domain; see `dfs-cli rebalance`"
+            advice!("a copy should move to another failure domain; see {}", "rebalance")
         }
         None if explanation.live > explanation.replication.into() => {
-            "surplus copies are deleted once all copies have been read back"
+            advice!("surplus copies are deleted once all copies have been read back")
         }
-        None => "nothing to do",
+        None => advice!("nothing to do"),
     }
 }
 
@@ -58,28 +60,32 @@ pub fn verdict_text(verdict: NodeVerdict) -> &'static str {
 }
 
 /// Returns advice for a repair that waits for this reason.
-pub fn repair_advice(reason: WaitReason) -> &'static str {
+pub fn repair_advice(reason: WaitReason) -> Advice {
     match reason {
-        WaitReason::NoCopyLeft => "start a node that has a copy, or upload the file again",
+        WaitReason::NoCopyLeft => advice!("start a node that has a copy, or upload the file again"),
         WaitReason::LastCopyBad => {
-            "upload the file again; or repair the disk, and restart its node"
+            advice!("upload the file again; or repair the disk, and restart its node")
         }
-        WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",
-        WaitReason::NoTarget => "start or add a storage node, or free up space on one",
-        WaitReason::HostAwaited | WaitReason::HostsTooFull => {
+        WaitReason::NoSource => {
+            advice!("check the disks and the network of the nodes that have a copy")
+        }
+        WaitReason::NoTarget => advice!("start or add a storage node, or free up space on one"),
+        WaitReason::HostAwaited | WaitReason::HostsTooFull => advice!(
             "start or add a host; or, on the host without a copy, add a disk or free up space"
-        }
+        ),
         WaitReason::HostAway => {
-            "start that host; repair begins automatically after host_repair_delay_ms"
+            advice!("start that host; repair begins automatically after host_repair_delay_ms")
         }
-        WaitReason::Maintenance => "start that node, or run `dfs-cli maintenance NODE --cancel`",
+        WaitReason::Maintenance => {
+            advice!("start that node, or run {}", "maintenance NODE --cancel")
+        }
         WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy => {
-            "wait, or raise the repair_share setting"
+            advice!("wait, or raise the repair_share setting")
         }
         WaitReason::Listening
         | WaitReason::UploadUnderWay
         | WaitReason::LeftToPrimary
-        | WaitReason::UnderWay => "wait; repair runs automatically",
+        | WaitReason::UnderWay => advice!("wait; repair runs automatically"),
     }
 }
 
@@ -197,6 +203,16 @@ pub fn actor_state(actor: &ActorInfo) -> &'static str {
 pub fn last_failure(actor: &ActorInfo) -> Option<String> {
     let failure = actor.last_failure.as_ref()?;
     Some(format!("{} ago: {}", span_ms(failure.ago_ms), failure.reason))
+}
+
+/// Describes a metadata node's fault, to follow the node's name.
+pub fn member_fault(fault: MemberFault) -> Advice {
+    match fault {
+        MemberFault::HasLostEntries => {
+            advice!("{fault}; keep its data directory and see {}", "meta recover --help")
+        }
+        _ => advice!("{fault}"),
+    }
 }
 
 /// Describes a metadata node's uptime, vote and fault, from its own report.

@@ -3,6 +3,7 @@
 use crate::files::client::Client;
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::moment::parse_span;
+use dfs_core::advice;
 use dfs_core::limit::KEY_LIFETIME_MAX;
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::shell_command::ShellCommand;
@@ -59,8 +60,8 @@ impl Client {
                     FailureKind::Usage,
                     format_args!("{} is a directory", NameBytes::from(path)),
                 )
-                .hint(format_args!(
-                    "write {} to include everything in it",
+                .hint(advice!(
+                    "write {:#} to include everything in it",
                     ShellCommand::default().operand(format!("{path}/"))
                 )));
             }

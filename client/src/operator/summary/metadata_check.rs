@@ -3,6 +3,7 @@
 use crate::admin::cluster::MetadataCheck;
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::FsckReport;
+use dfs_core::advice;
 use dfs_core::types::unit::count;
 
 impl MetadataCheck {
@@ -22,9 +23,13 @@ impl MetadataCheck {
 
         if totals.unavailable > 0 {
             let message = format!("{} no live copy", chunks_have(totals.unavailable));
-            let hint = "`dfs-cli why NAME` shows where the copies were; if they are lost, \
-                        `dfs-cli get --salvage` saves the rest, and `dfs-cli abandon` clears the \
-                        alarm";
+            let hint = advice!(
+                "{} shows where the copies were; if they are lost, {} saves the rest, and {} \
+                 clears the alarm",
+                "why NAME",
+                "get --salvage",
+                "abandon"
+            );
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
 
@@ -41,7 +46,7 @@ impl MetadataCheck {
 
         if totals.under_replicated > 0 {
             let message = format!("{} too few live copies", chunks_have(totals.under_replicated));
-            let hint = "`dfs-cli status` shows the progress of repair";
+            let hint = advice!("{} shows the progress of repair", "status");
             return Err(Failure::new(FailureKind::Incomplete, message).hint(hint));
         }
 

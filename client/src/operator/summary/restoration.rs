@@ -1,8 +1,10 @@
 //! The messages for the result of a restoration.
 
-use crate::admin::restoring::Restoration;
+use crate::admin::trash::Restoration;
 use crate::operator::failure::{Failure, FailureKind, check_complete};
 use crate::operator::report::moment::span;
+use dfs_core::advice;
+use dfs_core::types::advice::Advice;
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::unit::{ByteCount, count};
 
@@ -28,7 +30,7 @@ impl Restoration {
             );
         }
         if earlier.len() > EARLIER_SHOWN_MAX {
-            text += "\n  and more: see `dfs-cli list --deleted`";
+            text += &advice!("\n  and more: see {}", "list --deleted").to_string();
         }
 
         Some(text)
@@ -49,18 +51,23 @@ impl Restoration {
             text += &format!("not restored: {name}: changed in place or new since that time\n");
         }
 
-        text += "only a snapshot or a backup can undo changes made in place: see `dfs-cli snapshot \
-                 list`, then run `dfs-cli snapshot restore DIRECTORY NAME PATH`";
+        text += &advice!(
+            "only a snapshot or a backup can undo changes made in place: see {}, then run {}",
+            "snapshot list",
+            "snapshot restore DIRECTORY NAME PATH"
+        )
+        .to_string();
         Some(text)
     }
 
     /// Warns if the trash may have lost a part of the deletions that were undone.
     #[must_use]
-    pub fn freed_early_warning(&self) -> Option<&'static str> {
-        self.may_be_incomplete.then_some(
+    pub fn freed_early_warning(&self) -> Option<Advice> {
+        self.may_be_incomplete.then_some(advice!(
             "warning: some files may be missing, because they have expired, or a quota or full \
-             disks have freed them early; `dfs-cli events` lists what was purged",
-        )
+             disks have freed them early; {} lists what was purged",
+            "events"
+        ))
     }
 
     /// Describes the result in one line.
@@ -108,11 +115,11 @@ impl Restoration {
         // Nothing was restored, so explain why.
         if blocked > 0 {
             return Err(Failure::new(FailureKind::AlreadyExists, text)
-                .hint("restore individual files under other names with --to"));
+                .hint(advice!("restore individual files under other names with {:#}", "--to")));
         }
         if newer + changed > 0 {
             return Err(Failure::new(FailureKind::NotFound, text)
-                .hint("`dfs-cli list --deleted` shows what can be restored"));
+                .hint(advice!("{} shows what can be restored", "list --deleted")));
         }
 
         let subject = if earlier.is_empty() {
@@ -130,7 +137,7 @@ impl Restoration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::restoring::EarlierOperation;
+    use crate::admin::trash::EarlierOperation;
     use crate::files::error::ClientError;
     use std::time::Duration;
 

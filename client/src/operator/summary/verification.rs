@@ -3,6 +3,7 @@
 use crate::admin::verification::{AffectedFile, CopyCounts, VerificationReport};
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::report::moment::span;
+use dfs_core::advice;
 use dfs_core::types::unit::{ByteCount, count};
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ impl VerificationReport {
         }
         if self.copies_to_make > 0 {
             let copies = count(self.copies_to_make, "copy is", "copies are");
-            text += &format!("{copies} still to be made: see `dfs-cli status`\n");
+            text += &advice!("{copies} still to be made: see {}\n", "status").to_string();
         }
         if *gone > 0 {
             text +=
@@ -60,9 +61,12 @@ impl VerificationReport {
             let place = first_file.map_or_default(|file| format!(", first in {}", file.label()));
             let message =
                 format!("{} no intact copy{place}", count(lost_chunks, "chunk has", "chunks have"));
-            let hint = "start storage nodes that had copies; repair also combines damaged ones. If \
-                        `fsck` still lists the files in a few minutes, upload them again, or use \
-                        `dfs-cli get --salvage` and `dfs-cli abandon`";
+            let hint = advice!(
+                "start storage nodes that had copies; repair also combines damaged ones. If `fsck` \
+                 still lists the files in a few minutes, upload them again, or use {} and {}",
+                "get --salvage",
+                "abandon"
+            );
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
 
@@ -76,7 +80,7 @@ impl VerificationReport {
 
         if unchecked > 0 {
             let message = format!("{} not checked", count(unchecked, "copy was", "copies were"));
-            let hint = "see `dfs-cli nodes` for the state of the nodes";
+            let hint = advice!("see {} for the state of the nodes", "nodes");
             return Err(Failure::new(FailureKind::Unavailable, message).hint(hint));
         }
 

@@ -4,6 +4,7 @@ use super::receipt::{ChunkForm, receipts};
 use crate::files::client::Client;
 use crate::operator::failure::Failure;
 use crate::operator::report::{ChunkAnswer, coding_shortage, survival_text, words};
+use dfs_core::advice;
 use dfs_core::health::NodeDoubts;
 use dfs_core::placement::survival::Survival;
 use dfs_core::types::id::{ChunkIndex, NodeId, NodeName};
@@ -53,11 +54,16 @@ pub async fn chunk(
     let is_undecodable = explanation.stripe.as_ref().is_some_and(|stripe| stripe.margin.is_none());
     let are_all_alive = storage_nodes.iter().all(|node| node.health == Health::Alive);
     let next_step = if is_undecodable && are_all_alive {
-        "keep the disks: repair tries to combine damaged shards; if it fails, upload the file again"
+        advice!(
+            "keep the disks: repair tries to combine damaged shards; if it fails, upload the file \
+             again"
+        )
     } else if is_undecodable {
-        "start a node that has any shard of the stripe; `dfs-cli stat --chunks` lists them"
+        advice!("start a node that has any shard of the stripe; {} lists them", "stat --chunks")
     } else if explanation.waits.is_none() && !silent_holders.is_empty() {
-        "check the nodes that do not respond; repair starts once the leader declares them dead"
+        advice!(
+            "check the nodes that do not respond; repair starts once the leader declares them dead"
+        )
     } else {
         words::next_for_chunk(explanation)
     };
@@ -66,7 +72,7 @@ pub async fn chunk(
         chunk: chunk_lines,
         references: references.iter().map(BlobReference::to_string).collect(),
         waits: explanation.waits.iter().map(ToString::to_string).collect(),
-        next: vec![next_step.to_owned()],
+        next: vec![next_step.to_string()],
         nodes: node_table(explanation, &storage_nodes, &unresponsive),
         changes: receipts,
     })

@@ -5,6 +5,7 @@ use super::receipt::{ChunkForm, receipts};
 use crate::files::client::Client;
 use crate::operator::failure::Failure;
 use crate::operator::report::{DiskLabels, WhyReport, event_line, figures, words};
+use dfs_core::advice;
 use dfs_core::model::HostDisk;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::shell_command::ShellCommand;
@@ -97,11 +98,12 @@ fn next_for_node(
     match (info.mode, info.health) {
         _ if !responds => "check that it is running, and that this machine can reach it".to_owned(),
         (NodeMode::Active, Health::Dead) if info.disk.is_some() && totals.unavailable == 0 => {
-            format!(
-                "start its host and its service, and see `dfs-cli doctor` there; if the host is \
-                 lost, run `{}`",
+            advice!(
+                "start its host and its service, and see {} there; if the host is lost, run {}",
+                "doctor",
                 ShellCommand::dfs("nodes remove").option("--host", info.location.host.to_string())
             )
+            .to_string()
         }
         (_, Health::Dead) if totals.unavailable > 0 => {
             "start it: it has the only copies of some chunks".to_owned()

@@ -1,7 +1,7 @@
 //! Shows commands for the user to copy.
 
 use super::tone::Icon;
-use dfs_client::ShellCommand;
+use dfs_client::{Advice, AdvicePart, ShellCommand};
 use maud::{Html, html};
 
 /// Shows a command with a button that copies it.
@@ -23,16 +23,26 @@ pub fn actions<'a>(actions: impl IntoIterator<Item = (&'a str, ShellCommand)>) -
     html! { ul.actions { @for (purpose, line) in actions { li { span { (purpose) } (command(&line)) } } } }
 }
 
-/// Renders a `dfs-cli` message, capitalised, with its backtick spans as commands or code.
-///
-/// The message must not contain file names, because a crafted name could then suggest a command.
-pub fn advice(message: &str) -> Html {
-    // After splitting at backticks, the parts with even indexes are plain text.
+/// Renders advice, capitalised, with a button that copies each command.
+pub fn advice(advice: &Advice) -> Html {
     html! {
-        @for (index, part) in capitalised(message).split('`').enumerate() {
-            @if index % 2 == 0 { (part) }
-            @else if part.starts_with("dfs-cli ") { (copyable("the command", part)) }
-            @else { code { (part) } }
+        @for (index, part) in advice.parts().iter().enumerate() {
+            @match part {
+                AdvicePart::Text(text) if index == 0 => { (with_code(&capitalised(text))) }
+                AdvicePart::Text(text) => { (with_code(text)) }
+                AdvicePart::Command(line) if line.is_option() => { code { (line.to_string()) } }
+                AdvicePart::Command(line) => { (command(line)) }
+                AdvicePart::Bare(line) => { (line.to_string()) }
+            }
+        }
+    }
+}
+
+/// Renders a text whose backticks enclose code, such as the name of a setting.
+fn with_code(text: &str) -> Html {
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 0 { (part) } @else { code { (part) } }
         }
     }
 }

@@ -227,9 +227,9 @@ fn explanation(context: Context<'_>, chunk: &ChunkExplanation) -> Html {
     let mut summary = vec![("State", state)];
     // `waits` is the reason why the chunk's repair is delayed.
     if let Some(reason) = chunk.waits {
-        summary.push(("Waits", html! { (advice(&reason.to_string())) }));
+        summary.push(("Waits", html! { (advice(&reason.to_string().into())) }));
     }
-    summary.push(("What to do", advice(words::next_for_chunk(chunk))));
+    summary.push(("What to do", advice(&words::next_for_chunk(chunk))));
 
     let omitted_nodes = chunk.nodes.len().saturating_sub(NODES_MAX) as u64;
 

@@ -60,9 +60,8 @@ pub fn render(context: Context<'_>, form: &Form<'_>, error: Option<&FormError>) 
 /// Renders a failure in the words of the command line. Its hint is plain text, as it can have names.
 fn refusal(failure: &Failure) -> Html {
     // An option of the command line means nothing here without its command.
-    let hint =
-        failure.hint.as_ref().filter(|hint| !hint.contains("--") || hint.contains("dfs-cli"));
-    html! { b { (name(&failure.message)) } @if let Some(hint) = hint { br; (name(hint)) } }
+    let hint = failure.hint.as_ref().filter(|hint| !hint.has_only_options());
+    html! { b { (name(&failure.message)) } @if let Some(hint) = hint { br; (name(hint.to_string())) } }
 }
 
 fn control(field: &Field, failure: Option<&Failure>, is_focused: bool) -> Html {

@@ -120,7 +120,7 @@ fn member_facts(context: Context<'_>, node: &MetadataNodeInfo) -> Html {
         rows.extend([("Lag", lag(context, node)), ("Last contact", ago(node.silent_ms))]);
     }
     if let Some(fault) = node.fault {
-        rows.push(("Fault", advice(&format!("it {fault}"))));
+        rows.push(("Fault", advice(&dfs_client::advice!("it {}", words::member_fault(fault)))));
     }
 
     facts(rows)

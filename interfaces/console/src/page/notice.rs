@@ -98,7 +98,7 @@ pub fn sign_in(issuers: &[String], user: &str, refusal: Option<&str>) -> Html {
             label { "Password" input name="password" type="password" required autocomplete="current-password" autofocus[!user.is_empty()]; }
             button.primary { "Sign in" }
         }
-        p.soft { "An administrator gets you a password with " code { "dfs-cli users password NAME" } "." }
+        p.soft { "An administrator gets you a password with " code { (ShellCommand::dfs("users password NAME").to_string()) } "." }
         (script())
     };
     notice("Sign in to dfs", None, body)

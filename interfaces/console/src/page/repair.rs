@@ -114,7 +114,7 @@ pub fn progress(report: &LeaderReport) -> Html {
     for (reason, chunks) in repair.held_back.iter().filter(|(reason, _)| reason.is_stuck()) {
         let explanation = html! {
             (counted(*chunks, "chunk", "chunks")) ": " (reason) ". "
-            span.soft { (advice(words::repair_advice(*reason))) }
+            span.soft { (advice(&words::repair_advice(*reason))) }
         };
         rows.push(("Waiting", explanation));
     }

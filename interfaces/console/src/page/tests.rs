@@ -412,7 +412,7 @@ fn a_name_at_the_start_of_a_problem_keeps_its_case() {
         observation.diagnosis.problems = vec![dfs_client::diagnosis::Problem {
             cause: dfs_core::wire::problem::Problem::ChunksUnavailable(1),
             message: message.to_owned(),
-            advice: String::new(),
+            advice: "".into(),
             command: None,
         }];
         assert!(html_of(&observation, &Route::Overview, None).contains(message), "{message}");

@@ -10,8 +10,7 @@ pub(super) use object::{check_object_acl, get_object_acl, put_object_acl};
 
 use crate::context::Context;
 use crate::error;
-use dfs_client::ClientError;
-use dfs_client::advice;
+use dfs_client::{ClientError, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     BucketAcl, BucketChange, BucketDetails, BucketInfo, FileTarget, GrantSource, Principal, Rights,
@@ -88,7 +87,7 @@ async fn check_private(
             }
 
             let advice = match source {
-                GrantSource::Policy => "change or delete the bucket's policy",
+                GrantSource::Policy => advice!("change or delete the bucket's policy"),
                 _ => advice!("an ACL cannot replace this grant, so remove it with {}", "revoke"),
             };
             return Err(s3_error!(

@@ -15,6 +15,7 @@ use crate::state::{
     AcceptedWrite, Admission, Author, Placement, ReshapeStep, Reshaping, WriteCall, WritePosition,
     WriteStep,
 };
+use dfs_client::advice;
 use dfs_core::limit::EDITED_FILE_BYTES_MAX;
 use dfs_core::wire::metadata::AttributeChange;
 use rustix::io::Errno;
@@ -179,8 +180,10 @@ impl Writing {
             // Drop the unfinished version. Otherwise it would be published without these bytes.
             self.losses.drop_changes_as_lost(inode, lock, WriteBackError::Final(error));
         } else {
-            let advice = "if the program truncated the file first, `dfs-cli undelete --overwrite` \
-                          restores its old content";
+            let advice = advice!(
+                "if the program truncated the file first, {} restores its old content",
+                "undelete --overwrite"
+            );
             tracing::warn!(file = inode.describe(), "a write failed; {advice}");
         }
     }

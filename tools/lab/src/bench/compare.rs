@@ -2,6 +2,7 @@
 
 use super::report::{median, median_and_spread};
 use crate::table::{LayOut, Table};
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_transport::small_file;
 use schemars::JsonSchema;
@@ -29,7 +30,7 @@ impl Runs {
         let usage_error = |cause: &dyn std::fmt::Display| {
             let failure =
                 Failure::new(FailureKind::Usage, format_args!("{}: {cause}", path.display()));
-            failure.hint("specify two files written by `dfs-cli bench --json`")
+            failure.hint(advice!("specify two files written by {}", "bench --json"))
         };
 
         let text = small_file::read_text(path).map_err(|cause| usage_error(&cause))?;

@@ -9,7 +9,7 @@ mod work;
 use super::work::{SIZE_MAX, delete_all};
 use crate::launcher::{DEV_USER, Launcher};
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{BucketDirectory, ClientSettings, World};
+use dfs_client::{BucketDirectory, ClientSettings, World, advice};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{BucketAcl, BucketName, CreateBucket};
 use dfs_machine::interrupt::Interrupt;
@@ -83,8 +83,10 @@ impl S3Benchmark {
             () = interrupt.received() => Err(Failure::interrupted()),
         };
         if cleanup_outcome.is_err() {
-            launcher.program.notes.tell(format_args!(
-                "files remain under {name}/: see `dfs-cli s3 bucket remove` and `dfs-cli delete -r`"
+            launcher.program.notes.tell(advice!(
+                "files remain under {name}/: see {} and {}",
+                "s3 bucket remove",
+                "delete -r"
             ));
         }
         client.close().await;

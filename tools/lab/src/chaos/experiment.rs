@@ -6,7 +6,7 @@ use super::workload::Workload;
 use crate::launcher::Launcher;
 use dfs_client::failure::{Failure, FailureKind, no_such_node};
 use dfs_client::report::moment::span;
-use dfs_client::{Client, ClientSettings, ShellCommand, Verification};
+use dfs_client::{Advice, Client, ClientSettings, ShellCommand, Verification, advice};
 use dfs_core::model::{CopyChange, WaitReason};
 use dfs_core::settings::write_quorum;
 use dfs_core::types::id::{GroupIndex, NodeName, Role};
@@ -99,7 +99,7 @@ impl<'a> Experiments<'a> {
         if !all_in_service(&status) {
             return refuse(
                 "a node is not alive or not in service".to_owned(),
-                "see `dfs-cli status`",
+                advice!("see {}", "status"),
             );
         }
 
@@ -119,7 +119,10 @@ impl<'a> Experiments<'a> {
 
         // Count the replicas of all chunks. Only the totals matter, so `drop` the details.
         if self.client.admin().count_copies(None, drop).await?.unavailable > 0 {
-            return refuse("some files are already unavailable".to_owned(), "see `dfs-cli fsck`");
+            return refuse(
+                "some files are already unavailable".to_owned(),
+                advice!("see {}", "fsck"),
+            );
         }
         match node {
             Some(node) => self.check_last_replicas(node).await,
@@ -152,7 +155,7 @@ impl<'a> Experiments<'a> {
             0 => Ok(()),
             chunks => refuse(
                 format!("{node} has the only copy of {}", count(chunks, "chunk", "chunks")),
-                "give all files more copies with `dfs-cli replication`",
+                advice!("give all files more copies with {}", "replication"),
             ),
         }
     }
@@ -164,10 +167,7 @@ impl<'a> Experiments<'a> {
         {
             Some(node) => {
                 Err(Failure::new(FailureKind::Refused, format_args!("{node} is not running")).hint(
-                    format_args!(
-                        "see `{}`",
-                        ShellCommand::dfs("cluster logs").operand(node.to_string())
-                    ),
+                    advice!("see {}", ShellCommand::dfs("cluster logs").operand(node.to_string())),
                 ))
             }
             None => Ok(()),
@@ -317,7 +317,7 @@ impl<'a> Experiments<'a> {
 
         let message =
             format!("after {fault} {node}, the cluster did not recover within {}", span(RECOVERY));
-        Err(Failure::new(FailureKind::Unavailable, message).hint("see `dfs-cli status`"))
+        Err(Failure::new(FailureKind::Unavailable, message).hint(advice!("see {}", "status")))
     }
 
     /// Polls the cluster's status, and records when the fault is detected and repair begins.
@@ -429,7 +429,7 @@ impl<'a> Experiments<'a> {
         }
 
         Err(Failure::new(FailureKind::Refused, format_args!("{node} is not receiving new chunks"))
-            .hint(format_args!("see `{}`", ShellCommand::dfs("why").operand(node.to_string()))))
+            .hint(advice!("see {}", ShellCommand::dfs("why").operand(node.to_string()))))
     }
 
     /// Ends an injected fault. A corrupt replica is left for the cluster to repair.
@@ -456,7 +456,7 @@ impl<'a> Experiments<'a> {
     }
 }
 
-fn refuse(message: String, hint: &str) -> Result<(), Failure> {
+fn refuse(message: String, hint: impl Into<Advice>) -> Result<(), Failure> {
     Err(Failure::new(FailureKind::Refused, message).hint(hint))
 }
 

@@ -3,6 +3,7 @@
 use super::Fault;
 use super::workload::Totals;
 use crate::table::{LayOut, Table};
+use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::span;
 use dfs_core::types::id::NodeName;
@@ -50,7 +51,7 @@ impl Verdict {
             FailureKind::Integrity,
             format_args!("acknowledged data is lost or unreadable, for example {name}"),
         )
-        .hint("the files were kept; see `dfs-cli why` and `dfs-cli events`"))
+        .hint(advice!("the files were kept; see {} and {}", "why", "events")))
     }
 
     /// Formats the verdict as text.

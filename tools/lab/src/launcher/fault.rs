@@ -3,7 +3,7 @@
 use super::Launcher;
 use super::stop::not_running;
 use dfs_client::failure::{Failure, FailureKind, plain};
-use dfs_client::local_file;
+use dfs_client::{advice, local_file};
 use dfs_core::types::id::NodeName;
 use dfs_nodes::fault::NodeFault;
 use rustix::process::Signal;
@@ -24,7 +24,7 @@ impl Launcher {
         if !local_file::try_lock(&file, &path) {
             return Err(Failure::new(
                 FailureKind::Refused,
-                "another `dfs-cli chaos` is running on this cluster",
+                advice!("another {} is running on this cluster", "chaos"),
             ));
         }
         Ok(file)

@@ -4,7 +4,7 @@ use super::record::ClusterRecord;
 use super::{Launcher, LocalNode, ready};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::s3::{Credentials, Endpoint};
-use dfs_client::{ClientSettings, local_file};
+use dfs_client::{ClientSettings, advice, local_file};
 use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::{Credential, CredentialInfo};
 use dfs_machine::init::standalone::{add_first_user, make_administrator};
@@ -93,8 +93,10 @@ impl Launcher {
 
         let text = toml::to_string(&credentials?)
             .map_err(|error| Failure::new(FailureKind::Other, error))?;
-        let heading = "# The access key of the user dev. If this file is missing, `dfs-cli \
-                       cluster up` creates another key.";
+        let heading = advice!(
+            "# The access key of the user dev. If this file is missing, {} creates another key.",
+            "cluster up"
+        );
         local_file::replace(&path, format!("{heading}\n{text}").as_bytes(), 0o600)
     }
 
@@ -129,7 +131,7 @@ impl Launcher {
             let message =
                 format!("the cluster in {} has no S3 gateway", self.layout.root().display());
             return Err(Failure::new(FailureKind::NotFound, message)
-                .hint("add one with `dfs-cli cluster up -d -g 1`"));
+                .hint(advice!("add one with {}", "cluster up -d -g 1")));
         };
 
         let path = self.layout.access_key();
@@ -139,7 +141,7 @@ impl Launcher {
         };
         let credentials = read().map_err(|cause| {
             Failure::local_file("read", &path, &cause)
-                .hint("without this file, `dfs-cli cluster up` creates a new key")
+                .hint(advice!("without this file, {} creates a new key", "cluster up"))
         })?;
 
         Ok(LocalS3 {

@@ -5,7 +5,7 @@ use super::ready::{self, Starts};
 use super::{ClusterRecord, Launcher, READY_TIMEOUT, Shape};
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_client::report::moment::remaining;
-use dfs_client::{Client, ShellCommand, local_file};
+use dfs_client::{Client, ShellCommand, advice, local_file};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::InvitedRole;
@@ -52,10 +52,10 @@ impl Launcher {
                     FailureKind::NotFound,
                     "this cluster's certificates are missing",
                 )
-                .hint(
-                    "restore the `certs` directory, or start over with `dfs-cli cluster down \
-                     --purge`",
-                ));
+                .hint(advice!(
+                    "restore the `certs` directory, or start over with {}",
+                    "cluster down --purge"
+                )));
             }
             // Remove the key that an interrupted first start may have left without a certificate.
             let _ = std::fs::remove_file(self.layout.certificates().join("ca.key"));
@@ -68,7 +68,7 @@ impl Launcher {
                     FailureKind::Refused,
                     "this cluster's authority is not a root authority",
                 )
-                .hint("start over with `dfs-cli cluster down --purge`")
+                .hint(advice!("start over with {}", "cluster down --purge"))
             })?;
         let hosts = Hosts { launcher: self, record, root };
 
@@ -327,11 +327,12 @@ fn create_file(path: &Path, text: &str) -> Result<(), Failure> {
 fn settings_text(record: &ClusterRecord, name: NodeName, machine: &str) -> String {
     let data = if name.role == Role::Gateway { "" } else { "data = \"data\"\n" };
     let mut text = format!(
-        "# Settings of {name}, which you may edit; see `dfs-cli node --help`.\nnode = {}\nlisten \
-         = \"{}\"\n{data}ca = \"../../certs/ca.pem\"\ncertificate = \
-         \"../../{machine}/{name}.pem\"\nkey = \"../../{machine}/{name}.key\"\n",
+        "# Settings of {name}, which you may edit; see `{}`.\nnode = {}\nlisten = \
+             \"{}\"\n{data}ca = \"../../certs/ca.pem\"\ncertificate = \
+             \"../../{machine}/{name}.pem\"\nkey = \"../../{machine}/{name}.key\"\n",
+        ShellCommand::dfs("node --help"),
         name.id,
-        record.address(name),
+        record.address(name)
     );
 
     if name.role == Role::Gateway && name.id.0 == 1 {

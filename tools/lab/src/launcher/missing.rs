@@ -1,6 +1,7 @@
 //! The nodes of a local cluster that did not start, and whether the cluster works without them.
 
 use super::Shape;
+use dfs_client::advice;
 use dfs_client::failure::Failure;
 use dfs_core::types::id::{NodeName, Role};
 use std::collections::BTreeMap;
@@ -29,7 +30,7 @@ impl MissingNodes {
     ///
     /// Fails if the cluster cannot work without the missing nodes.
     pub fn add(&mut self, name: NodeName, reason: Failure) -> Result<(), Failure> {
-        let Failure { kind, hint, .. } = reason.clone();
+        let failure = reason.clone();
         self.reasons.insert(name, reason);
 
         let role_count = match name.role {
@@ -50,17 +51,21 @@ impl MissingNodes {
         }
 
         let subject = if self.is_new { "the first start" } else { "the cluster" };
-        let mut hints: Vec<String> = hint.into_iter().collect();
-        hints.push(format!("{subject} needs {required_count} of {role_count} {} nodes", name.role));
+        let mut hint = advice!(
+            "{subject} needs {required_count} of {role_count} {} nodes",
+            name.role.to_string()
+        );
         if self.is_new {
-            hints.push(
-                "`dfs-cli cluster down --purge` lets you start over with other ports".to_owned(),
+            hint = advice!(
+                "{}; {} lets you start over with other ports",
+                hint,
+                "cluster down --purge"
             );
         }
 
         let messages: Vec<&str> =
             self.reasons.values().map(|reason| reason.message.as_str()).collect();
-        Err(Failure::new(kind, messages.join("; ")).hint(hints.join("; ")))
+        Err(Failure { message: messages.join("; "), ..failure }.add_hint(hint))
     }
 
     /// Returns the missing nodes, each with the reason why it did not start.
@@ -87,7 +92,7 @@ mod tests {
 
         let failure = outcome.err()?;
         assert!(names.iter().all(|name| failure.message.contains(name)), "{failure}");
-        failure.hint
+        failure.hint.map(|hint| hint.to_string())
     }
 
     #[test]

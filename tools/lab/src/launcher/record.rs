@@ -3,7 +3,7 @@
 
 use super::Shape;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::local_file;
+use dfs_client::{PROGRAM, advice, local_file};
 use dfs_core::types::id::{ClusterId, NodeName, Role};
 use dfs_transport::small_file;
 use serde::{Deserialize, Serialize};
@@ -14,9 +14,6 @@ use std::path::Path;
 
 /// The format version of `cluster.toml`. Files with another version are refused.
 const FORMAT: u32 = 4;
-
-const HEADING: &str =
-    "# A local cluster of dfs-cli. Written by `dfs-cli cluster up`; do not edit.\n";
 
 /// The validated contents of `cluster.toml`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +61,7 @@ impl ClusterRecord {
         {
             let message = format!("{} has the unknown format {format}", path.display());
             return Err(Failure::new(FailureKind::LocalFile, message)
-                .hint("use the version of dfs-cli that created it"));
+                .hint(advice!("use the version of {PROGRAM} that created it")));
         }
 
         ClusterRecord::parse(&text).map(Some).ok_or_else(|| {
@@ -119,7 +116,9 @@ impl ClusterRecord {
             ports,
         });
         let text = text.map_err(|error| Failure::new(FailureKind::Other, error))?;
-        local_file::replace(path, format!("{HEADING}{text}").as_bytes(), 0o644)
+        let heading =
+            advice!("# A local cluster of {PROGRAM}. Written by {}; do not edit.", "cluster up");
+        local_file::replace(path, format!("{heading}\n{text}").as_bytes(), 0o644)
     }
 
     /// Returns the address of a node of this cluster.

@@ -220,7 +220,10 @@ mod tests {
             (3, 65, "use at most -s 64"),
         ] {
             let failure = Shape::new(metadata, storage).unwrap_err();
-            assert!(failure.hint.as_ref().is_some_and(|hint| hint.contains(fix)), "{failure}");
+            assert!(
+                failure.hint.as_ref().is_some_and(|hint| hint.to_string().contains(fix)),
+                "{failure}"
+            );
         }
     }
 

@@ -1,8 +1,8 @@
 //! Stops the nodes of a local cluster, and deletes the cluster.
 
 use super::{DirectoryLock, LOCK_TIMEOUT, Launcher, Process};
-use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::{ShellCommand, advice};
 use dfs_core::types::id::NodeName;
 use dfs_machine::local;
 use rustix::process::Signal;
@@ -230,8 +230,8 @@ impl Launcher {
 }
 
 pub(super) fn not_running(name: NodeName) -> Failure {
-    Failure::new(FailureKind::NotFound, format_args!("{name} is not running")).hint(format_args!(
-        "start it with `{}`",
+    Failure::new(FailureKind::NotFound, format_args!("{name} is not running")).hint(advice!(
+        "start it with {}",
         ShellCommand::dfs("cluster restart").operand(name.to_string())
     ))
 }
@@ -242,8 +242,8 @@ fn check_all_exited(survivors: Processes) -> Result<(), Failure> {
         None => Ok(()),
         Some((name, _)) => {
             Err(Failure::new(FailureKind::Other, format_args!("{name} did not stop in time")).hint(
-                format_args!(
-                    "kill it with `{}`",
+                advice!(
+                    "kill it with {}",
                     ShellCommand::dfs("cluster kill").operand(name.to_string())
                 ),
             ))

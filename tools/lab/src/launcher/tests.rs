@@ -89,7 +89,7 @@ async fn another_shape_than_the_directorys_is_refused() {
     launcher.layout.create().unwrap();
     launcher.create_record(Shape::new(1, 2).unwrap()).unwrap();
     let failure = launcher.up(shape(Some(3), None)).await.unwrap_err();
-    assert!(failure.hint.is_some_and(|hint| hint.contains("use -m 1 -s 2")));
+    assert!(failure.hint.is_some_and(|hint| hint.to_string().contains("use -m 1 -s 2")));
     assert_eq!(launcher.up(shape(Some(1), Some(0))).await.unwrap_err().kind, FailureKind::Usage);
 }
 

@@ -100,11 +100,7 @@ impl Kept {
 
         let advice =
             format!("{} were kept; run the same command again to resume", ByteCount(bytes));
-        let advice = match &failure.hint {
-            Some(hint) => format!("{hint}; {advice}"),
-            None => advice,
-        };
-        failure.hint(advice)
+        failure.add_hint(advice)
     }
 }
 

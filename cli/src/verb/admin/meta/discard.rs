@@ -6,6 +6,7 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::advice;
 use dfs_client::diagnosis::unrecovered_backups;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::types::id::NodeName;
@@ -84,10 +85,10 @@ impl DiscardArgs {
         if !risks.backups.is_empty() {
             let message = unrecovered_backups(&risks.backups);
             if !self.force {
-                return Err(Failure::new(FailureKind::Refused, message).hint(
-                    "get them with `dfs-cli meta recover --from NODE:FILE --allow-older`; --force \
-                     destroys their files permanently",
-                ));
+                return Err(Failure::new(FailureKind::Refused, message).hint(advice!(
+                    "get them with {}; --force destroys their files permanently",
+                    "meta recover --from NODE:FILE --allow-older"
+                )));
             }
             note(message);
         }

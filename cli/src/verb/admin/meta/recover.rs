@@ -9,9 +9,9 @@ use crate::command::{build, confirmation, runtime};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::words::names;
+use dfs_client::{ShellCommand, advice};
 use dfs_core::operator::survey::Doubt;
 use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::{NodeName, Role};
@@ -170,10 +170,11 @@ impl RecoverArgs {
         if outcome.state.lacks_key_secret && self.new_s3_secret {
             note("replace all S3 access keys, and add the sign-on providers again");
         } else if outcome.state.lacks_key_secret {
-            note(
-                "warning: the secret of the S3 access keys was not restored; run `dfs-cli s3 \
-                 secret import FILE`, or replace the keys",
-            );
+            note(advice!(
+                "warning: the secret of the S3 access keys was not restored; run {}, or replace \
+                 the keys",
+                "s3 secret import FILE"
+            ));
         }
 
         // The metadata is recovered. `unfinished` is the error of a later step, such as writing the
@@ -257,10 +258,11 @@ fn report_administrator(outcome: &Recovered) {
                 "{name} has immediate access with {option}; other clients and encrypted disks \
                  wait until all storage nodes have returned their revocation lists"
             ));
-            note(
-                "keys that the recovered metadata does not know are refused; `dfs-cli certs \
-                 admit` lists and admits them",
-            );
+            note(advice!(
+                "keys that the recovered metadata does not know are refused; {} lists and admits \
+                 them",
+                "certs admit"
+            ));
         }
     }
 }
@@ -285,10 +287,11 @@ fn report_recovery(state: &RecoveredState) {
     ));
     note(format_args!("any changes after this entry are lost: {}", candidates::LOSS_WARNING));
     for candidate in unrestored {
-        note(format_args!(
+        note(advice!(
             "warning: {} has changes that this recovery lacks; if files are missing, recover again \
-             from it before you run `dfs-cli meta discard-unknown`",
-            candidates::name(candidate)
+             from it before you run {}",
+            candidates::name(candidate).to_string(),
+            "meta discard-unknown"
         ));
     }
 

@@ -7,9 +7,10 @@ use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{PreparationReport, mirror_command};
-use dfs_client::{Client, ErrorKind, FileName, Preparation, World};
+use dfs_client::{Client, ErrorKind, FileName, Preparation, World, advice};
 use dfs_core::transfer::mirror::preparation::{MissingItems, PreparationOptions};
 use dfs_core::wire::metadata::{MirrorStatus, SetupItem};
+use std::fmt::Display;
 
 const HELP: &str = "\
 Examples:
@@ -176,11 +177,11 @@ fn lines(report: &PreparationReport) -> Vec<String> {
     lines.push(format!("not copied: {}", report.not_copied.join("; ")));
     lines.extend(user_line("existing users treated as the source's users", &report.matched_users));
     lines.extend(user_line(
-        "no client file yet (`dfs-cli invite`)",
+        advice!("no client file yet ({})", "invite"),
         &report.users_without_client_file,
     ));
     lines.extend(user_line(
-        "no access key yet (`dfs-cli s3 key`)",
+        advice!("no access key yet ({})", "s3 key"),
         &report.users_without_access_key,
     ));
     if !report.users_without_client_file.is_empty() {
@@ -209,7 +210,7 @@ fn lines(report: &PreparationReport) -> Vec<String> {
 }
 
 /// Names the first users of a list, unless it is empty.
-fn user_line(label: &str, users: &[String]) -> Option<String> {
+fn user_line(label: impl Display, users: &[String]) -> Option<String> {
     let (first_users, others) = users.split_at(users.len().min(NAMED_USERS_MAX));
     let rest = match others.len() {
         0 => String::new(),

@@ -17,8 +17,8 @@ use dfs_client::rate_limit::RateLimit;
 use dfs_client::report::moment::{parse_span, span, utc};
 use dfs_client::report::{DifferenceReport, MirrorVerifyReport, mirror_name, mirror_progress};
 use dfs_client::{
-    Client, ComparedBytes, FileName, MirrorError, MirrorJob, Mirrors, Promotion, RoundLimits,
-    RoundProgress, SourceVersions, TargetOptions, World,
+    Advice, Client, ComparedBytes, FileName, MirrorError, MirrorJob, Mirrors, Promotion,
+    RoundLimits, RoundProgress, SourceVersions, TargetOptions, World, advice,
 };
 use dfs_core::types::time::Timestamp;
 use dfs_core::wire::metadata::{MirrorChange, MirrorPace, MirrorRefusal, MirrorWork, SnapshotInfo};
@@ -169,17 +169,18 @@ fn interval(text: &str) -> Result<Duration, String> {
 }
 
 /// Says what a target lacks after a planned switch, as far as the source knows.
-fn planned_loss(has_interrupted_writes: Option<bool>) -> &'static str {
+fn planned_loss(has_interrupted_writes: Option<bool>) -> Advice {
     match has_interrupted_writes {
-        Some(false) => "no synced data is missing, and no mount reported other writes",
-        Some(true) => {
+        Some(false) => advice!("no synced data is missing, and no mount reported other writes"),
+        Some(true) => advice!(
             "programs were still writing at the source, and their unsynced changes are missing; \
-             run `dfs-cli mirror demote` there to list them"
-        }
-        None => {
+             run {} there to list them",
+            "mirror demote"
+        ),
+        None => advice!(
             "that is everything the source stored, but it cannot tell whether programs were still \
              writing"
-        }
+        ),
     }
 }
 
@@ -301,11 +302,11 @@ impl AddArgs {
                 note(format_args!("any local changes were saved in the held snapshot {snapshot}"));
             }
             note(format_args!("not copied: {LEFT_OUT}"));
-            note(
-                "after the first round, `dfs-cli mirror prepare` can copy the users, grants, \
-                 quotas and buckets",
-            );
-            note("this machine's service runs the mirror; see `dfs-cli mirror status`");
+            note(advice!(
+                "after the first round, {} can copy the users, grants, quotas and buckets",
+                "mirror prepare"
+            ));
+            note(advice!("this machine's service runs the mirror; see {}", "mirror status"));
             Ok(())
         })
     }
@@ -345,7 +346,7 @@ impl VerifyArgs {
                 count(comparison.differences, "name differs", "names differ")
             );
             return Err(Failure::new(FailureKind::Integrity, message)
-                .hint("`dfs-cli mirror resync` repairs the copy"));
+                .hint(advice!("{} repairs the copy", "mirror resync")));
         }
 
         let exception = match comparison.split_links {
@@ -452,7 +453,7 @@ impl PromoteArgs {
                 async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
                     mirrors.run_last_round(source, RoundLimits::default(), progress).await?;
                     let loss_note = planned_loss(mirrors.has_interrupted_writes(source).await?);
-                    promote(machine_mirror.admin(), mirrors, loss_note)
+                    promote(machine_mirror.admin(), mirrors, &loss_note.to_string())
                         .await
                         .map_err(|failure: Failure| MirrorError::Caller(failure.into()))
                 };

@@ -5,12 +5,11 @@ use crate::command::descent::DescentArgs;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{NOTES, note};
 use clap::Args;
-use dfs_client::advice;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::operation::descent;
 use dfs_client::report::moment::{parse_span, span};
 use dfs_client::report::survival_text;
-use dfs_client::{Client, NodeChoice, PreparedDescent, ShellCommand};
+use dfs_client::{Client, NodeChoice, PreparedDescent, ShellCommand, advice};
 use dfs_core::operator::descent::{Ancestor, Descendant, Fate};
 use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::types::time::ClusterTime;
@@ -121,14 +120,16 @@ pub struct ActivateArgs {
 }
 
 /// Parses the name or the disk path of a storage node. Rejects the names of other nodes.
-pub fn parse_storage_node(text: &str) -> Result<NodeChoice, &'static str> {
-    const HINT: &str = "specify a storage node, such as storage-2 or h4:/mnt/disk1, or use --host \
-         or --zone; for metadata nodes see `dfs-cli meta`";
+pub fn parse_storage_node(text: &str) -> Result<NodeChoice, String> {
+    let hint = advice!(
+        "specify a storage node, such as storage-2 or h4:/mnt/disk1, or use --host or --zone; for \
+         metadata nodes see {}",
+        "meta"
+    );
 
     match text.parse::<NodeChoice>() {
-        Ok(NodeChoice::Name(name)) if name.role != Role::Storage => Err(HINT),
-        Ok(choice) => Ok(choice),
-        Err(_) => Err(HINT),
+        Ok(NodeChoice::Name(name)) if name.role != Role::Storage => Err(hint.to_string()),
+        choice => choice.map_err(|_| hint.to_string()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{MountArgs, fstab};
 use crate::view::output;
+use dfs_client::PROGRAM;
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_client::naming::base_directory::BaseDirectory;
 use std::fs::File;
@@ -17,7 +18,7 @@ pub(super) fn start_in_background() -> Result<(), Failure> {
         let arguments = fstab::arguments().map_err(io::Error::other)?;
         let mut command = Command::new(std::env::current_exe()?);
         // `arguments[2..]` is everything after `dfs-cli mount`.
-        command.arg0("dfs-cli").args(["mount", "--detached"]).args(&arguments[2..]);
+        command.arg0(PROGRAM).args(["mount", "--detached"]).args(&arguments[2..]);
 
         // The child writes to standard output when it is ready. If the pipe closes first, the child
         // has exited.

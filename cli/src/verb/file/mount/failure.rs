@@ -1,8 +1,8 @@
 //! Explains the errors of a mount in terms of the command's options.
 
 use super::MountArgs;
-use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::{ShellCommand, advice};
 use dfs_mount::MountError;
 
 impl MountArgs {
@@ -13,13 +13,13 @@ impl MountArgs {
         match error {
             MountError::Client(error) => error.into(),
             MountError::NoPrefix(ref name) => Failure::new(FailureKind::NotFound, &error)
-                .hint(format_args!("create it: {}", ShellCommand::dfs("mkdir").path(name))),
+                .hint(advice!("create it: {:#}", ShellCommand::dfs("mkdir").path(name))),
             MountError::MountPoint(cause) => {
                 Failure::local_file("mount on", &self.directory, &cause)
             }
             MountError::AlreadyMounted => {
-                Failure::new(FailureKind::AlreadyExists, error).hint(format_args!(
-                    "unmount it first: {}",
+                Failure::new(FailureKind::AlreadyExists, error).hint(advice!(
+                    "unmount it first: {:#}",
                     ShellCommand::dfs("umount").local_path(&self.directory)
                 ))
             }

@@ -5,6 +5,7 @@
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
+use dfs_client::PROGRAM;
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -89,7 +90,7 @@ pub fn arguments() -> Result<Vec<OsString>, clap::Error> {
 
     let helper = HelperArgs::try_parse_from(raw_arguments)?;
     let mut arguments: Vec<OsString> =
-        ["dfs-cli", "mount", "--detach", "--wait", "--if-absent"].map(Into::into).into();
+        [PROGRAM, "mount", "--detach", "--wait", "--if-absent"].map(Into::into).into();
 
     // Pass `CLUSTER:PATH` as the positional source, and a plain name or path with `--cluster`.
     let has_cluster_prefix =

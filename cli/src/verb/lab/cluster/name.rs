@@ -6,7 +6,7 @@ use crate::view::table::Table;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::Failure;
 use dfs_client::naming::cluster_name::{ClusterName, ClusterNames};
-use dfs_client::{ClientError, ShellCommand};
+use dfs_client::{ClientError, ShellCommand, advice};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::path::Path;
@@ -67,7 +67,7 @@ pub fn list(json: bool) -> Result<(), Failure> {
 
 fn text(report: &ClusterListReport) -> String {
     if report.clusters.is_empty() {
-        return "there are no named clusters; see `dfs-cli cluster add --help`\n".to_owned();
+        return advice!("there are no named clusters; see {}\n", "cluster add --help").to_string();
     }
     let mut table = Table::new(["NAME", "CURRENT", "PATH"]);
     for NamedClusterReport { name, path, current } in &report.clusters {

@@ -6,7 +6,7 @@ use crate::command::connect::ClusterChoice;
 use crate::view::output::{Format, failure_text, note};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::cluster_name::ClusterName;
-use dfs_client::{NameBytes, ShellCommand};
+use dfs_client::{NameBytes, ShellCommand, advice};
 use dfs_core::types::id::NodeName;
 use dfs_lab::launcher::{DEV_USER, Launcher, ReadyCluster, RequestedShape};
 use dfs_machine::interrupt::Interrupt;
@@ -95,7 +95,7 @@ pub async fn up(
             "to use it in a browser: open {url}; for a new password: {}",
             command("users password").operand(DEV_USER)
         )),
-        None => note("to see it in a browser: dfs-cli dashboard"),
+        None => note(advice!("to see it in a browser: {:#}", "dashboard")),
     }
 
     if detach {
@@ -159,7 +159,7 @@ async fn watch(launcher: &Launcher) -> Result<(), Failure> {
 
         if current_nodes.is_empty() && has_crashed {
             return Err(Failure::new(FailureKind::Other, "no node is running")
-                .hint("`dfs-cli cluster logs` shows why"));
+                .hint(advice!("{} shows why", "cluster logs")));
         }
         if current_nodes.is_empty() && !previous_nodes.is_empty() {
             note("the cluster was stopped");

@@ -4,14 +4,14 @@
 //! node's revocation list, except for the nodes named by `--without`.
 
 use super::list::credential_table;
-use super::revoke::find_key;
+use super::revoke::find_public_key;
 use crate::command::connect::ClusterArgs;
 use crate::verb::admin::nodes::mode::parse_storage_node;
 use crate::view::output::{note, print};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::words::names;
-use dfs_client::{Client, ClientError};
+use dfs_client::{Client, ClientError, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{KeyId, NodeName};
 use dfs_core::wire::metadata::{CredentialInfo, CredentialState, KeyHolder};
@@ -99,7 +99,7 @@ impl AdmitArgs {
         argument: &Path,
         client: &Client,
     ) -> Result<(KeyId, Option<KeyHolder>), Failure> {
-        let (key, certificate) = find_key(argument, &self.cluster, client)?;
+        let (key, certificate) = find_public_key(argument, &self.cluster, client)?;
         let Some(certificate) = certificate else { return Ok((key, None)) };
 
         let holder =
@@ -132,8 +132,10 @@ async fn list(client: &Client) -> Result<(), Failure> {
     }
 
     print(credential_table(waiting_keys))?;
-    note(
-        "admit a key with `dfs-cli certs admit KEY`, or reject it with `dfs-cli certs revoke KEY`",
-    );
+    note(advice!(
+        "admit a key with {}, or reject it with {}",
+        "certs admit KEY",
+        "certs revoke KEY"
+    ));
     Ok(())
 }

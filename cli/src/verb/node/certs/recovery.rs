@@ -7,10 +7,10 @@ use crate::command::{own_client_file, runtime};
 use crate::verb::access::principal_name;
 use crate::view::output::{NOTES, note, print};
 use clap::Args;
-use dfs_client::ShellCommand;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::utc;
 use dfs_client::report::words::names;
+use dfs_client::{ShellCommand, advice};
 use dfs_core::wire::metadata::Maker;
 use dfs_machine::certificate::CertificateDirectory;
 use dfs_machine::recovery_key::RecoveryKey;
@@ -196,7 +196,7 @@ impl RotateArgs {
                     names(&lagging_nodes)
                 ),
             )
-            .hint("see `dfs-cli status`, and run this again"));
+            .hint(advice!("see {}, and run this again", "status")));
         }
         note(format_args!(
             "the cluster now signs with key {}, and the earlier ones are revoked",

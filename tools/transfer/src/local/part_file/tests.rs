@@ -89,10 +89,10 @@ async fn what_is_not_a_file_is_never_replaced() {
     assert!(refusal_of(directory.path()).message.contains("is a directory"));
     for name in ["new/", "new/."] {
         let refusal = refusal_of(&directory.path().join(name));
-        assert_eq!(refusal.hint.as_deref(), Some("specify a file in it"), "{name}");
+        assert_eq!(refusal.hint, Some("specify a file in it".into()), "{name}");
     }
     assert!(names(directory.path()).is_empty());
-    assert!(refusal_of(Path::new("/dev/null")).hint.unwrap().contains("--out -"));
+    assert!(refusal_of(Path::new("/dev/null")).hint.unwrap().to_string().contains("--out -"));
     assert_eq!(refusal_of(&directory.path().join("none/out")).kind, FailureKind::LocalFile);
 
     // A symbolic link is refused if it points to a device, but not if it dangles or points to a
@@ -102,7 +102,9 @@ async fn what_is_not_a_file_is_never_replaced() {
         std::os::unix::fs::symlink(destination, &link).unwrap();
         link
     };
-    assert!(refusal_of(&link("special", "/dev/null")).hint.unwrap().contains("--out -"));
+    assert!(
+        refusal_of(&link("special", "/dev/null")).hint.unwrap().to_string().contains("--out -")
+    );
     for (name, destination) in [("dangling", "none"), ("regular", "file")] {
         std::fs::write(directory.path().join("file"), "x").unwrap();
         drop(PartFile::create(&link(name, destination), &entropy).unwrap());
@@ -153,7 +155,7 @@ async fn what_was_cut_off_stays_for_the_same_revision_and_target_only() {
     interrupt(part);
 
     let failure = kept.explain(Failure::interrupted());
-    assert!(failure.hint.unwrap().contains("97.6 KiB were kept"));
+    assert!(failure.hint.unwrap().to_string().contains("97.6 KiB were kept"));
     assert_eq!(names(directory.path()).len(), 1);
 
     // The second attempt finds those bytes, and continues after the first complete chunk.

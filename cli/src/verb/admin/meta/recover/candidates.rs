@@ -89,7 +89,7 @@ pub fn refusal(doubt: Doubt, survey: &Survey) -> Failure {
 /// Returns this command line without `--from`, `--until` and `--allow-older`.
 fn command_without_choice() -> ShellCommand {
     let mut arguments = std::env::args_os().skip(1);
-    let mut command = ShellCommand::new("dfs-cli");
+    let mut command = ShellCommand::dfs("");
 
     while let Some(word) = arguments.next() {
         match word.to_string_lossy().split_inclusive('=').next().unwrap_or_default() {

@@ -101,7 +101,7 @@ impl MachineDirectory {
             Some(Some(number)) if number != i64::from(FORMAT) => {
                 let path = self.path(FILE);
                 let message = format!("{} has the unknown format {number}", path.display());
-                Err(Failure::new(FailureKind::Usage, message).hint("install a newer release"))
+                Err(Failure::usage(message).hint("install a newer release"))
             }
             _ => Ok(()),
         }
@@ -228,8 +228,7 @@ impl MachineDirectory {
         let lock = self.lock().await?;
         let file = self.read()?;
         if !file.is_same_host(earlier_file) {
-            return Err(Failure::new(
-                FailureKind::Refused,
+            return Err(Failure::refused(
                 "this machine left its cluster and rejoined in the meantime",
             )
             .hint(advice!("see {} before you repeat this command", "disks list")));
@@ -266,10 +265,7 @@ impl MachineDirectory {
             let text_before_error =
                 error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             let line = text_before_error.matches('\n').count() + 1;
-            Failure::new(
-                FailureKind::Usage,
-                format_args!("{}, line {line}: {}", path.display(), error.message()),
-            )
+            Failure::usage(format_args!("{}, line {line}: {}", path.display(), error.message()))
         })
     }
 
@@ -282,11 +278,8 @@ impl MachineDirectory {
     /// Fails while `init` has not finished.
     pub fn check_initialised(&self) -> Result<(), Failure> {
         if self.system.has(&self.path(INITIALISING)) {
-            return Err(Failure::new(
-                FailureKind::NotFound,
-                advice!("{} has not finished on this machine", "init"),
-            )
-            .hint("run it again"));
+            return Err(Failure::not_found(advice!("{} has not finished on this machine", "init"))
+                .hint("run it again"));
         }
         Ok(())
     }
@@ -297,8 +290,7 @@ impl MachineDirectory {
     pub fn write(&self, file: &MachineFile) -> Result<(), Failure> {
         self.check_startable(file)?;
 
-        let text =
-            toml::to_string(file).map_err(|error| Failure::new(FailureKind::Usage, error))?;
+        let text = toml::to_string(file).map_err(Failure::usage)?;
         self.system.replace(&self.path(FILE), format!("{}{text}", heading()).as_bytes(), 0o644)
     }
 
@@ -408,7 +400,7 @@ impl MachineDirectory {
         let key = self.path(format!("{name}.key"));
 
         self.system.identity(&self.path("ca.pem"), &certificate, &key).map_err(|error| {
-            Failure::new(FailureKind::LocalFile, error).hint(advice!(
+            Failure::local(error).hint(advice!(
                 "{} recreates the keys and certificates",
                 "certs renew --recovery-key FILE"
             ))
@@ -455,7 +447,7 @@ impl MachineDirectory {
         }
 
         sources.file = Some(SettingsFile { path: &path, text: &text });
-        load(&sources).map_err(|error| Failure::new(FailureKind::Usage, error))
+        load(&sources).map_err(Failure::usage)
     }
 }
 
@@ -465,7 +457,7 @@ fn create_private_directory(path: &Path, owner: Owner) -> Result<(), Failure> {
     route::create_directories(path, 0o700)?;
 
     lchown(path, Some(owner.user), Some(owner.group))
-        .map_err(|cause| Failure::local_file("create directory", path, &cause))
+        .map_err(Failure::cannot("create directory", path))
 }
 
 /// Reads a file with a private key. Returns `None` if it does not exist.
@@ -476,14 +468,14 @@ pub fn read_private_key(
     let Some(text) = read_text(system, path)? else { return Ok(None) };
 
     let key = OwnPrivateKey::from_pem(&text).ok_or_else(|| {
-        Failure::new(FailureKind::LocalFile, format!("{} is damaged", path.display()))
+        Failure::local(format!("{} is damaged", path.display()))
             .hint("move it elsewhere and try again")
     })?;
     Ok(Some(key))
 }
 
 fn read_text(system: &dyn System, path: &Path) -> Result<Option<String>, Failure> {
-    let bytes = system.find(path).map_err(|cause| Failure::local_file("read", path, &cause))?;
+    let bytes = system.find(path).map_err(Failure::cannot("read", path))?;
     Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
@@ -515,23 +507,23 @@ pub fn runs_under_systemd(directory: &Path) -> bool {
     directory == Path::new(DEFAULT) && Path::new("/run/systemd/system").is_dir()
 }
 
+/// Returns systemd's command with these words for the service of `directory`, if systemd runs it.
+#[must_use]
+pub fn systemd_command(directory: &Path, words: &'static str) -> Option<ShellCommand> {
+    runs_under_systemd(directory).then(|| ShellCommand::new(words).word("dfs"))
+}
+
 /// Returns the command that starts the service of `directory`.
 pub fn start_command(directory: &Path) -> ShellCommand {
-    if runs_under_systemd(directory) {
-        ShellCommand::new("systemctl enable --now dfs")
-    } else {
-        ShellCommand::dfs("serve").option("--dir", directory)
-    }
+    systemd_command(directory, "systemctl enable --now")
+        .unwrap_or_else(|| ShellCommand::dfs("serve").option("--dir", directory))
 }
 
 fn not_joined(path: &Path) -> Failure {
-    Failure::new(
-        FailureKind::NotFound,
-        format_args!(
-            "this machine is not in a cluster: {} does not exist",
-            path.join(FILE).display()
-        ),
-    )
+    Failure::not_found(format_args!(
+        "this machine is not in a cluster: {} does not exist",
+        path.join(FILE).display()
+    ))
     .hint(advice!(
         "create a cluster with {}, or join one with {}; if the file is lost, each data disk has a \
          copy",

@@ -13,13 +13,21 @@ pub use disk::check as check_disk;
 pub use health::check as check_health;
 pub use system::check as check_system;
 
+use crate::directory::{DEFAULT, systemd_command};
 use dfs_client::failure::Failure;
 use dfs_client::{Advice, advice};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt::Display;
+use std::path::Path;
 
-const SEE_LOG: &str = "see the log: journalctl -u dfs";
+/// The fix for a failure that has no hint of its own.
+fn see_log() -> Advice {
+    match systemd_command(Path::new(DEFAULT), "journalctl -u") {
+        Some(command) => advice!("see the log: {:#}", command),
+        None => "see the log, which the service writes to standard error".into(),
+    }
+}
 
 /// The fix for a revoked key of this machine.
 fn replace_keys() -> Advice {
@@ -76,6 +84,6 @@ impl Finding {
 
     /// Reports an error as a problem. The fix is the error's hint, or else to read the log.
     fn failure(check: &'static str, failure: Failure) -> Finding {
-        Finding::problem(check, failure.message, failure.hint.unwrap_or_else(|| SEE_LOG.into()))
+        Finding::problem(check, failure.message, failure.hint.unwrap_or_else(see_log))
     }
 }

@@ -1,6 +1,6 @@
 //! Checks a gateway that runs on this machine.
 
-use super::{Finding, SEE_LOG, replace_keys};
+use super::{Finding, replace_keys, see_log};
 use crate::directory::MachineDirectory;
 use crate::file::{MachineFile, MachineNode};
 use dfs_client::failure::{Failure, plain};
@@ -48,8 +48,9 @@ pub async fn check(
         ));
     }
 
-    let problem =
-        |text: &str| Finding::problem("nodes", format_args!("{name} at {listen}: {text}"), SEE_LOG);
+    let problem = |text: &str| {
+        Finding::problem("nodes", format_args!("{name} at {listen}: {text}"), see_log())
+    };
     Ok(match with_timeout(TcpStream::connect(listen)).await {
         Err(cause) => problem(&plain(&cause)),
         // The gateway's lock file is free, so the gateway is not running. Another program must have

@@ -1,6 +1,6 @@
 //! Checks that this machine's nodes work, and reports other storage nodes that are offline.
 
-use super::{Finding, SEE_LOG};
+use super::{Finding, see_log};
 use dfs_client::failure::Failure;
 use dfs_client::report::words::{member_role, names, storage_state};
 use dfs_client::{ClientError, ClusterNodes, advice};
@@ -52,7 +52,7 @@ pub fn check(listing: Result<ClusterNodes, ClientError>, own_nodes: &[NodeName])
 /// Returns a problem or a warning if the leader reports `node` as unhealthy, and otherwise `None`.
 fn fault(cluster_nodes: &ClusterNodes, node: NodeName) -> Option<Finding> {
     let problem =
-        |state: &str| Some(Finding::problem("nodes", format_args!("{node}: {state}"), SEE_LOG));
+        |state: &str| Some(Finding::problem("nodes", format_args!("{node}: {state}"), see_log()));
     let warning = |state: &str| {
         Some(Finding::warning(
             "nodes",

@@ -5,9 +5,9 @@ use crate::command::machine_options::MachineArgs;
 use crate::command::runtime::run_interruptible;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{ShellCommand, advice};
-use dfs_machine::directory::runs_under_systemd;
+use dfs_machine::directory::systemd_command;
 use dfs_machine::disks::Removal;
 use dfs_machine::leave::{Departure, LeftData, last_gateways, leave};
 
@@ -59,7 +59,7 @@ impl LeaveArgs {
                 )
                 .await?
             {
-                return Err(Failure::new(FailureKind::Other, "this machine stays in the cluster"));
+                return Err(Failure::other("this machine stays in the cluster"));
             }
 
             let departure = if self.force { Departure::Forced } else { Departure::Orderly };
@@ -69,11 +69,8 @@ impl LeaveArgs {
             } else {
                 "has left the cluster"
             };
-            let advice = if runs_under_systemd(directory.root()) {
-                "; disable it: systemctl disable dfs"
-            } else {
-                ""
-            };
+            let advice = systemd_command(directory.root(), "systemctl disable")
+                .map_or_default(|command| format!("; disable it: {command}"));
             note(format_args!("{} {outcome}, and its service will exit{advice}", file.name));
 
             for LeftData { node, directory, removal } in remaining_data {

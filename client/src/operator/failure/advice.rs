@@ -23,8 +23,8 @@ pub fn new_invitation() -> Advice {
 }
 
 /// The advice for a cluster that does not respond at all.
-pub const CHECK_CLUSTER: &str = "check that the cluster is running (`systemctl status dfs` on its \
-                                 machines) and that the addresses are correct";
+pub const CHECK_CLUSTER: &str =
+    "check that the cluster is running on its machines, and that the addresses are correct";
 
 /// The advice for a file that cannot be read completely.
 pub fn try_salvage() -> Advice {
@@ -419,23 +419,19 @@ fn join_hint(refusal: &JoinRefusal) -> Option<Advice> {
 pub fn of_directory(error: ClientError, name: &FileName) -> Failure {
     match error {
         ClientError::NotFound { .. } => {
-            Failure::new(FailureKind::NotFound, format_args!("no such directory: {name}"))
+            Failure::not_found(format_args!("no such directory: {name}"))
         }
-        ClientError::NameExists { .. } => {
-            Failure::new(FailureKind::AlreadyExists, format_args!("{name} is a file"))
-                .hint("choose another name, or delete or move the file first")
-        }
-        ClientError::Refused(Refusal::NameConflict) => Failure::new(
-            FailureKind::AlreadyExists,
-            format_args!("cannot create {name}: a directory in its path is a file"),
-        )
+        ClientError::NameExists { .. } => Failure::already_exists(format_args!("{name} is a file"))
+            .hint("choose another name, or delete or move the file first"),
+        ClientError::Refused(Refusal::NameConflict) => Failure::already_exists(format_args!(
+            "cannot create {name}: a directory in its path is a file"
+        ))
         .hint("choose another name"),
         ClientError::Refused(refusal @ Refusal::DirectoryNotEmpty) => {
-            Failure::new(FailureKind::Refused, format_args!("cannot remove {name}: {refusal}"))
-                .hint(advice!(
-                    "delete it and everything in it: {:#}",
-                    ShellCommand::dfs("delete -r").path(name.prefix())
-                ))
+            Failure::refused(format_args!("cannot remove {name}: {refusal}")).hint(advice!(
+                "delete it and everything in it: {:#}",
+                ShellCommand::dfs("delete -r").path(name.prefix())
+            ))
         }
         other => other.into(),
     }
@@ -447,12 +443,12 @@ pub fn of_upload(error: ClientError, name: &FileName) -> Failure {
         ClientError::Refused(Refusal::NameConflict) => {
             let message =
                 format!("cannot create {name}: it is a directory, or one of its parents is a file");
-            Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
+            Failure::already_exists(message).hint("choose another name")
         }
         ClientError::Refused(Refusal::DirectoryGone) => {
             let message =
                 format!("cannot create {name}: its directory was moved or removed meanwhile");
-            Failure::new(FailureKind::NotFound, message)
+            Failure::not_found(message)
                 .hint("bring the directory back or use its new name, and run the command again")
         }
         other => other.into(),

@@ -1,4 +1,4 @@
-//! Takes, deletes, schedules and compares snapshots, and manages mirror roles.
+//! Takes, deletes, schedules and compares snapshots.
 //!
 //! [`past`](super::inode::past) saves the rows that snapshots need.
 

@@ -9,6 +9,9 @@
 mod command;
 mod local;
 #[cfg(test)]
+#[path = "../../client/tests/sample/replies.rs"]
+mod sample;
+#[cfg(test)]
 mod tests;
 mod verb;
 mod view;
@@ -87,7 +90,7 @@ fn run_command() -> Result<(), Failure> {
                 write!(std::io::stderr(), "{redacted_text}")
             };
             // The error is already printed, so the failure only sets the exit code.
-            Err(Failure::new(FailureKind::Usage, ""))
+            Err(Failure::usage(""))
         }
         // Clap also returns the output of --help and --version as an error.
         Err(help) => StandardOutput

@@ -43,11 +43,16 @@
 //!
 //! Deliberately absent: actors, databases, arguments and terminals.
 
+// The samples name this crate as its dependents do.
+#[cfg(test)]
+extern crate self as dfs_client;
+
 mod admin;
 mod files;
 mod operator;
-#[doc(hidden)]
-pub mod sample;
+#[cfg(test)]
+#[path = "../tests/sample/replies.rs"]
+mod sample;
 
 pub use admin::secret_file;
 pub use files::cluster;

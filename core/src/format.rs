@@ -14,13 +14,14 @@ pub mod encoding;
 
 pub use added::{Added, at_level};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The version of a cluster's commands, records and settings.
 ///
 /// Each level includes everything from the lower levels.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 pub struct FormatLevel(pub u16);
 
 impl FormatLevel {
@@ -52,12 +53,6 @@ impl Default for FormatLevel {
     }
 }
 
-impl fmt::Display for FormatLevel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// The levels that a build supports. Displayed as `level 4` or `levels 4 to 5`.
 ///
 /// The default is the range of this source tree.
@@ -79,11 +74,9 @@ impl LevelRange {
     /// # Errors
     /// The level is not in the range.
     pub fn check(self, level: FormatLevel) -> Result<(), UnsupportedLevel> {
-        if (self.oldest..=self.newest).contains(&level) {
-            Ok(())
-        } else {
-            Err(UnsupportedLevel { level, supported: self })
-        }
+        (self.oldest..=self.newest)
+            .contains(&level)
+            .ok_or(UnsupportedLevel { level, supported: self })
     }
 
     /// Returns true if both ranges have a level in common.

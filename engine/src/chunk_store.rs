@@ -464,9 +464,7 @@ impl ChunkStore {
         if self.stored.clean_stop.lock().is_some() {
             return Err(StoreError::Stopping);
         }
-        if !(1..=CHUNK_BYTES_MAX).contains(&length) {
-            return Err(StoreError::WrongLength);
-        }
+        (1..=CHUNK_BYTES_MAX).contains(&length).ok_or(StoreError::WrongLength)?;
 
         self.stored.claims.claim(key).ok_or(StoreError::WriteInProgress)
     }

@@ -219,6 +219,14 @@ impl DiskLock {
     }
 }
 
+/// Turns the error that a file or directory does not exist into `None`.
+pub(crate) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,6 +14,8 @@ pub mod fjall;
 pub(crate) mod memory;
 pub mod metered;
 
+pub use dfs_metadata::is_empty_range;
+
 use crate::disk::known_files::LostFile;
 use std::ops::{Bound, Deref};
 use std::sync::Arc;
@@ -84,19 +86,6 @@ pub fn pages<'v>(
         }
         Some(page)
     })
-}
-
-/// Returns true if no key can be between the bounds. Ordered maps may panic on such ranges.
-#[must_use]
-pub fn is_empty_range(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
-    match (start, end) {
-        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
-        (Bound::Included(start), Bound::Included(end)) => start > end,
-        (
-            Bound::Included(start) | Bound::Excluded(start),
-            Bound::Included(end) | Bound::Excluded(end),
-        ) => start >= end,
-    }
 }
 
 /// An ordered key-value store that can be written.

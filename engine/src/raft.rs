@@ -245,9 +245,9 @@ impl RaftEngine {
 
                 // Replace the log only if the other members have a leader, which shows that the
                 // cluster does not depend on it.
-                if !introductions::wait_for_leader(&peers, &introduction, &others).await {
-                    return Err(RaftOpenError::LogDamaged);
-                }
+                introductions::wait_for_leader(&peers, &introduction, &others)
+                    .await
+                    .ok_or(RaftOpenError::LogDamaged)?;
                 LogStore::replace(&scope, node, disk.clone(), log_number, last_applied).await?
             }
         };

@@ -4,7 +4,7 @@
 //! Each file contains a CRC32C (little-endian) of the rest, a version byte, and the signed content
 //! encoded with postcard. It is always replaced as a whole. All functions block the thread.
 
-use crate::disk::Disk;
+use crate::disk::{Disk, if_exists};
 use dfs_core::format::encoding;
 use dfs_core::types::checksum::crc32c;
 use dfs_core::wire::membership::SignedRevocations;
@@ -37,10 +37,7 @@ pub fn load_roster(disk: &dyn Disk) -> io::Result<Option<SignedRoster>> {
 }
 
 fn read<T: DeserializeOwned + Default>(disk: &dyn Disk, path: &str) -> io::Result<T> {
-    let file = match disk.open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(T::default()),
-        file => file?,
-    };
+    let Some(file) = if_exists(disk.open(path))? else { return Ok(T::default()) };
 
     let mut bytes = vec![0; file.length()?.min(BYTES_MAX) as usize];
     file.read_at(0, &mut bytes)?;

@@ -7,7 +7,7 @@ use crate::directory::MachineDirectory;
 use crate::file::MachineFile;
 use crate::network;
 use dfs_client::cluster::{ClusterFile, FILE_NAME};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::id::Role;
 use dfs_transport::address::HostAddress;
 use dfs_transport::world::World;
@@ -46,13 +46,10 @@ impl AddressChange {
             // If no local interface has the new address, `listen_address` returns a different one.
             // Refuse that, unless the machine is behind NAT (`is_translated`).
             if file.listen != new_address && !self.is_translated {
-                return Err(Failure::new(
-                    FailureKind::Usage,
-                    format_args!(
-                        "this machine has {}, not {new_address}",
-                        network::own_addresses()
-                    ),
-                )
+                return Err(Failure::usage(format_args!(
+                    "this machine has {}, not {new_address}",
+                    network::own_addresses()
+                ))
                 .hint("use one of these; behind NAT, add --nat"));
             }
         }
@@ -98,7 +95,7 @@ impl AddressChange {
             ClusterFile::update(path, |client_file| {
                 update_metadata_addresses(&mut client_file.addresses)
             })
-            .map_err(|error| Failure::new(FailureKind::LocalFile, error))?;
+            .map_err(Failure::local)?;
             Ok(true)
         };
 
@@ -117,8 +114,9 @@ fn check_move(world: &World, file: &MachineFile, old_listen: IpAddr) -> Result<(
         && let Some(member) = file.metadata.iter().find(is_remote)
     {
         let message = format!("the metadata node at {member} could not reach {}", file.address);
-        return Err(Failure::new(FailureKind::Usage, message)
-            .hint("specify an address that the other machines can reach"));
+        return Err(
+            Failure::usage(message).hint("specify an address that the other machines can reach")
+        );
     }
 
     // With a wildcard address on either side, the running nodes themselves hold the ports.

@@ -93,7 +93,7 @@ impl CertificateDirectory {
         let files = self.files("ca");
         refuse_existing(&files)?;
 
-        let authority = authority.map_err(|error| Failure::new(FailureKind::Other, error))?;
+        let authority = authority.map_err(Failure::other)?;
         self.write(&files, authority.certificate_pem(), &authority.key_pem())?;
         Ok(files)
     }
@@ -103,10 +103,9 @@ impl CertificateDirectory {
         let files = self.files("ca");
         if !files.certificate.exists() && !files.key.exists() {
             let directory = self.path.display();
-            return Err(Failure::new(
-                FailureKind::NotFound,
-                format_args!("there is no certificate authority in {directory}"),
-            )
+            return Err(Failure::not_found(format_args!(
+                "there is no certificate authority in {directory}"
+            ))
             .hint(advice!(
                 "create one with {}",
                 ShellCommand::dfs("certs ca").option("--dir", &self.path)
@@ -132,7 +131,7 @@ impl CertificateDirectory {
 
         match authority_warning(expires, now) {
             Some(warning) if expires <= now => {
-                return Err(Failure::new(FailureKind::LocalFile, warning));
+                return Err(Failure::local(warning));
             }
             Some(warning) => self.notes.tell(format_args!("warning: {warning}")),
             None => {}
@@ -154,7 +153,7 @@ impl CertificateDirectory {
 
         // Issue first: this validates the name before it becomes part of a path.
         let identity = authority.issue(role, name, DAY * days, world.wall_clock.now());
-        let identity = identity.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+        let identity = identity.map_err(Failure::usage)?;
 
         let files = self.files(&format!("{role}-{name}"));
         refuse_existing(&files)?;
@@ -180,7 +179,7 @@ impl CertificateDirectory {
             };
 
             let identity = authority.issue(role, &name, DAY * days, world.wall_clock.now());
-            let identity = identity.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+            let identity = identity.map_err(Failure::usage)?;
             let files = IdentityFiles { key: certificate.with_extension("key"), certificate };
 
             // Archive the old certificate, so that its key can still be revoked.
@@ -219,7 +218,7 @@ impl CertificateDirectory {
                 && remaining(inspect(&files.certificate)?.not_after, now) > RENEW_BEFORE;
             if !is_valid {
                 let identity = authority.issue(role, &name, DAY * 365, now);
-                let identity = identity.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+                let identity = identity.map_err(Failure::usage)?;
                 self.write(&files, &identity.certificate_pem, &identity.key_pem)?;
                 new_paths.push(files.certificate);
             }
@@ -229,8 +228,7 @@ impl CertificateDirectory {
 
     /// Archives a certificate in `issued/`, and returns its summary.
     pub fn keep(&self, certificate: &str) -> Result<CertificateSummary, Failure> {
-        let summary =
-            describe(certificate).map_err(|error| Failure::new(FailureKind::Other, error))?;
+        let summary = describe(certificate).map_err(Failure::other)?;
         let directory = self.path.join(ISSUED);
         create_private(&directory)?;
         local_file::replace(
@@ -277,8 +275,7 @@ impl CertificateDirectory {
         let IdentityFiles { certificate, key } = self.files(&name.to_string());
         for link in [certificate, key].iter().filter(|link| link.symlink_metadata().is_err()) {
             let target = machine.join(link.file_name().unwrap_or_default());
-            std::os::unix::fs::symlink(target, link)
-                .map_err(|cause| Failure::local_file("create", link, &cause))?;
+            std::os::unix::fs::symlink(target, link).map_err(Failure::cannot("create", link))?;
         }
         Ok(())
     }
@@ -295,13 +292,12 @@ pub(crate) fn is_root_of(authority: &Authority, chain: &str) -> bool {
 /// Creates a directory and its missing parents, accessible only to their owner.
 pub fn create_private(directory: &Path) -> Result<(), Failure> {
     let result = DirBuilder::new().recursive(true).mode(0o700).create(directory);
-    result.map_err(|cause| Failure::local_file("create directory", directory, &cause))
+    result.map_err(Failure::cannot("create directory", directory))
 }
 
 /// Returns the paths of the PEM files in a directory, sorted.
 fn pem_files(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
-    let entries = std::fs::read_dir(directory)
-        .map_err(|cause| Failure::local_file("read", directory, &cause))?;
+    let entries = std::fs::read_dir(directory).map_err(Failure::cannot("read", directory))?;
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|kind| kind == "pem"));
     paths.sort();
@@ -339,18 +335,17 @@ fn read(path: &Path) -> Result<String, Failure> {
 }
 
 fn unusable(path: &Path, cause: &AuthorityError) -> Failure {
-    Failure::new(FailureKind::LocalFile, format_args!("{}: {cause}", path.display()))
+    Failure::local(format_args!("{}: {cause}", path.display()))
 }
 
 /// Fails if the certificate or the key already exists.
 fn refuse_existing(files: &IdentityFiles) -> Result<(), Failure> {
     match [&files.certificate, &files.key].into_iter().find(|path| path.symlink_metadata().is_ok())
     {
-        Some(path) => Err(Failure::new(
-            FailureKind::AlreadyExists,
-            format_args!("{} already exists", path.display()),
-        )
-        .hint("remove it first, or use another directory with --dir")),
+        Some(path) => {
+            Err(Failure::already_exists(format_args!("{} already exists", path.display()))
+                .hint("remove it first, or use another directory with --dir"))
+        }
         None => Ok(()),
     }
 }

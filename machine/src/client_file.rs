@@ -9,7 +9,7 @@ pub use issue::{ClientFileRequest, IssuedClientFile, PreparedClientFile, authori
 use crate::Notes;
 use crate::directory::host_in;
 use dfs_client::cluster::{ClusterFile, Pem};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{Client, local_file};
 use dfs_core::types::id::ClusterId;
 use dfs_transport::address::HostAddress;
@@ -32,7 +32,7 @@ pub fn prepare(path: &Path) -> Result<(), Failure> {
 
 /// Returns the error for a client file that already exists.
 pub fn exists(path: &Path) -> Failure {
-    Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))
+    Failure::already_exists(format_args!("{} already exists", path.display()))
         .hint("choose another file with --client-file")
 }
 
@@ -55,7 +55,7 @@ pub fn write(
         key: Pem::Text(key.to_pem()),
     };
 
-    let values = toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let values = toml::to_string(&file).map_err(Failure::other)?;
     let text = format!(
         "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n# \
          Commands renew its certificate and its addresses automatically.\n{values}",

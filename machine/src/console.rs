@@ -3,7 +3,7 @@
 use crate::directory::MachineDirectory;
 use crate::file::MachineFile;
 use dfs_client::advice;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::id::Role;
 use dfs_nodes::settings::GatewaySettings;
 use std::net::SocketAddr;
@@ -17,11 +17,8 @@ pub async fn set_address(
 ) -> Result<MachineFile, Failure> {
     let (_lock, mut file) = directory.lock_and_read(&directory.read()?).await?;
     let Some(index) = file.nodes.iter().position(|node| node.name.role == Role::Gateway) else {
-        return Err(Failure::new(
-            FailureKind::NotFound,
-            "the console needs a gateway, and this machine has none",
-        )
-        .hint(advice!("add both with `{:#} | {:#}`", "invite gateway", "join - --console")));
+        return Err(Failure::not_found("the console needs a gateway, and this machine has none")
+            .hint(advice!("add both with `{:#} | {:#}`", "invite gateway", "join - --console")));
     };
 
     let old_address =

@@ -344,10 +344,7 @@ impl MachineDirectory {
 
     /// Returns the names of the files that have this prefix and this suffix.
     pub(crate) fn file_names(&self, prefix: &str, suffix: &str) -> Result<Vec<String>, Failure> {
-        let names = self
-            .system
-            .list(self.root())
-            .map_err(|cause| Failure::local_file("list", self.root(), &cause))?;
+        let names = self.system.list(self.root()).map_err(Failure::cannot("list", self.root()))?;
         let names = names.into_iter().filter_map(|name| name.into_string().ok());
         Ok(names.filter(|name| name.starts_with(prefix) && name.ends_with(suffix)).collect())
     }

@@ -11,7 +11,7 @@ use crate::directory::MachineDirectory;
 use crate::route::{ROOT, Route};
 use crate::system::System;
 use dfs_client::advice;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::unit::ByteCount;
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -31,7 +31,7 @@ const FORMAT_ADVICE: &str = "format the disk if it is new (mkfs.xfs or mkfs.ext4
 pub(crate) fn check_not_device(path: &Path) -> Result<(), Failure> {
     if path.starts_with("/dev") && !path.starts_with("/dev/shm") {
         let message = format!("{} is a device path, not a data directory", path.display());
-        return Err(Failure::new(FailureKind::Usage, message).hint(FORMAT_ADVICE));
+        return Err(Failure::usage(message).hint(FORMAT_ADVICE));
     }
     Ok(())
 }
@@ -42,9 +42,7 @@ fn trace(
     privileges: Privileges,
     machine: &MachineDirectory,
 ) -> Result<Route, Failure> {
-    privileges.as_caller(|| {
-        machine.system.trace(path).map_err(|cause| Failure::local_file("find", path, &cause))
-    })
+    privileges.as_caller(|| machine.system.trace(path).map_err(Failure::cannot("find", path)))
 }
 
 /// A path from the command line.
@@ -127,10 +125,10 @@ impl NewDirectory {
     ) -> Result<NewDirectory, Failure> {
         let system = machine.system.clone();
         if path.to_str().is_none() {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                format_args!("the path {} is not valid UTF-8", path.display()),
-            ));
+            return Err(Failure::usage(format_args!(
+                "the path {} is not valid UTF-8",
+                path.display()
+            )));
         }
 
         privileges.as_caller(|| machine.check_data(&path))?;
@@ -155,7 +153,7 @@ impl NewDirectory {
                 Err(cause) if cause.kind() == ErrorKind::NotADirectory => {
                     return Err(Failure::local_file("read", path, &cause).hint(FORMAT_ADVICE));
                 }
-                names => names.map_err(|cause| Failure::local_file("read", path, &cause))?,
+                names => names.map_err(Failure::cannot("read", path))?,
             };
             // Entries such as `lost+found` (`IGNORED`) do not count as data.
             let Some(entry) =
@@ -180,10 +178,9 @@ impl NewDirectory {
             } else {
                 advice!("")
             };
-            Err(Failure::new(
-                FailureKind::AlreadyExists,
-                format_args!("{path_text} is not empty: it contains {content}"),
-            )
+            Err(Failure::already_exists(format_args!(
+                "{path_text} is not empty: it contains {content}"
+            ))
             .hint(advice!("choose an empty directory; nothing was deleted{}", restore_advice)))
         })
     }
@@ -192,10 +189,8 @@ impl NewDirectory {
     ///
     /// Fails if it is too small. Returns a warning if it is only full at the moment.
     pub fn check_space(&self, reserve: Option<ByteCount>) -> Result<Option<String>, Failure> {
-        let file_system = self
-            .system
-            .file_system_for(&self.path)
-            .map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
+        let file_system =
+            self.system.file_system_for(&self.path).map_err(Failure::cannot("read", &self.path))?;
         file_system.space.check(&self.path, reserve)
     }
 
@@ -221,7 +216,7 @@ impl NewDirectory {
         {
             let both_paths = format!("{} and {}", other.display(), self.path.display());
             if self.path.starts_with(other) || other.starts_with(&self.path) {
-                return Err(Failure::new(FailureKind::Usage, format_args!("{both_paths} overlap"))
+                return Err(Failure::usage(format_args!("{both_paths} overlap"))
                     .hint("specify each disk only once"));
             }
 
@@ -230,11 +225,8 @@ impl NewDirectory {
             let is_in_use = || is_new || label::exists(&*self.system, other);
             let shares_disk = || !disks_of(&self.path).is_disjoint(&disks_of(other));
             if !same_disk && shares_disk() && is_in_use() {
-                return Err(Failure::new(
-                    FailureKind::Usage,
-                    format_args!("{both_paths} are on the same disk"),
-                )
-                .hint("check that the disks are mounted; for a trial, add --same-disk"));
+                return Err(Failure::usage(format_args!("{both_paths} are on the same disk"))
+                    .hint("check that the disks are mounted; for a trial, add --same-disk"));
             }
         }
         Ok(())
@@ -251,8 +243,7 @@ impl NewDirectory {
     /// Creates the directory if needed, and makes the service user its owner.
     pub(crate) fn create(&self) -> Result<(), Failure> {
         let create_for_owner = || self.system.give(&self.path, self.privileges.owner);
-        self.privileges.as_caller(|| {
-            create_for_owner().map_err(|cause| Failure::local_file("prepare", &self.path, &cause))
-        })
+        self.privileges
+            .as_caller(|| create_for_owner().map_err(Failure::cannot("prepare", &self.path)))
     }
 }

@@ -8,7 +8,7 @@ use crate::probe::DiskCondition;
 pub use crate::retirement::Removal;
 use crate::retirement::retire;
 use crate::{network, original, probe, serve};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::words;
 use dfs_client::{Client, ClusterNodes, advice};
 use dfs_core::placement::class::DiskClass;
@@ -89,11 +89,8 @@ impl DiskChoice {
         };
 
         chosen_node.ok_or_else(|| {
-            Failure::new(
-                FailureKind::NotFound,
-                format_args!("{argument} is not one of this machine's disks"),
-            )
-            .hint(advice!("see {}", "disks list"))
+            Failure::not_found(format_args!("{argument} is not one of this machine's disks"))
+                .hint(advice!("see {}", "disks list"))
         })
     }
 }
@@ -202,10 +199,10 @@ pub async fn set_class(
     let (_lock, mut file) = directory.lock_and_read(earlier_file).await?;
     let node = MachineNode { class, ..disk.find(directory, &file)?.clone() };
     let Some(new_class) = directory.class_of(&file, &node) else {
-        return Err(Failure::new(
-            FailureKind::Usage,
-            format_args!("{} is not a storage node, so it has no class", node.name),
-        )
+        return Err(Failure::usage(format_args!(
+            "{} is not a storage node, so it has no class",
+            node.name
+        ))
         .hint(advice!("see {}", "disks list")));
     };
 
@@ -235,11 +232,8 @@ pub async fn remove(
 ) -> Result<(NodeName, Removal), Failure> {
     let node = disk.find(directory, file)?;
     if node.name.role != Role::Storage {
-        return Err(Failure::new(
-            FailureKind::Usage,
-            format_args!("{} is not a storage node", node.name),
-        )
-        .hint(advice!("{} removes it along with its machine", "leave")));
+        return Err(Failure::usage(format_args!("{} is not a storage node", node.name))
+            .hint(advice!("{} removes it along with its machine", "leave")));
     }
 
     // Refuse to run on a cloned machine, which would remove the original machine's node.

@@ -1,7 +1,7 @@
 //! Starts draining storage nodes, and reports the progress until they are empty.
 
 use crate::Notes;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::moment::span;
 use dfs_client::report::words::repair_advice;
 use dfs_client::{Client, DrainProgress, ShellCommand, advice};
@@ -48,10 +48,7 @@ pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Resu
         let info = &progress.node;
 
         if info.mode != NodeMode::Draining {
-            return Err(Failure::new(
-                FailureKind::Refused,
-                format_args!("the drain of {node} was cancelled"),
-            ));
+            return Err(Failure::refused(format_args!("the drain of {node} was cancelled")));
         }
         if progress.is_done() {
             return Ok(());
@@ -166,7 +163,7 @@ fn too_many_copies(notes: Notes, node: NodeName, progress: &DrainProgress) -> Fa
         "the drain of {node} cannot finish: files need more copies than the {remaining_nodes} \
          other nodes can hold"
     );
-    Failure::new(FailureKind::Refused, cause).hint(format_args!(
+    Failure::refused(cause).hint(format_args!(
         "add a storage node, or {alternative}; then run this command again. {node} is still \
          draining"
     ))

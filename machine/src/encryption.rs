@@ -2,7 +2,7 @@
 
 use crate::directory::MachineDirectory;
 use crate::file::MachineFile;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::id::Role;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ impl fmt::Display for Exposure {
 impl Exposure {
     /// Returns the failure of a command that would cause this exposure.
     pub fn refusal(&self) -> Failure {
-        Failure::new(FailureKind::Refused, self)
+        Failure::refused(self)
             .hint("keep the data and the keys on different disks, or accept this with --same-disk")
     }
 }

@@ -14,7 +14,7 @@ use super::network;
 use crate::encryption::{self, Exposure};
 use crate::local::LocalPlace;
 use crate::mount_point;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientError, ShellCommand};
 use dfs_core::limit::JOINED_NODES_MAX;
 use dfs_core::model::numbered_host_name;
@@ -126,11 +126,8 @@ impl HostOptions {
         let Some((option, _)) = options.into_iter().find(|(_, differs)| *differs) else {
             return Ok(());
         };
-        Err(Failure::new(
-            FailureKind::Usage,
-            format_args!("this machine joined with a different {option}"),
-        )
-        .hint("omit the option; the current value is in machine.toml"))
+        Err(Failure::usage(format_args!("this machine joined with a different {option}"))
+            .hint("omit the option; the current value is in machine.toml"))
     }
 }
 
@@ -150,10 +147,10 @@ fn free_ports(file: &MachineFile, count: usize) -> Result<Vec<u16>, Failure> {
     let is_free = |port: &u16| file.nodes.iter().all(|node| node.port != *port);
     let ports: Vec<u16> = (file.port..=u16::MAX).skip(1).filter(is_free).take(count).collect();
     if ports.len() < count {
-        return Err(Failure::new(
-            FailureKind::Usage,
-            format_args!("too few ports above {} are free for the new disks", file.port),
-        )
+        return Err(Failure::usage(format_args!(
+            "too few ports above {} are free for the new disks",
+            file.port
+        ))
         .hint("lower `port` in machine.toml"));
     }
     Ok(ports)
@@ -231,10 +228,9 @@ impl<'d> Enrolment<'d> {
             .collect::<Result<Vec<_>, _>>()?;
         new_disks.retain(|disk| existing_paths.iter().all(|path| path != disk.path()));
         if new_disks.len() >= JOINED_NODES_MAX {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                format_args!("a single command must add fewer than {JOINED_NODES_MAX} disks"),
-            ));
+            return Err(Failure::usage(format_args!(
+                "a single command must add fewer than {JOINED_NODES_MAX} disks"
+            )));
         }
 
         for (index, disk) in new_disks.iter().enumerate() {
@@ -302,12 +298,8 @@ impl<'d> Enrolment<'d> {
             // A probe without addresses tests nothing, but its reply has the cluster's format
             // level.
             let level = client.joining().probe(Vec::new()).await?.level;
-            let unsupported_level = |error| {
-                Failure::new(
-                    FailureKind::Refused,
-                    format_args!("cannot add nodes to the cluster: {error}"),
-                )
-            };
+            let unsupported_level =
+                |error| Failure::refused(format_args!("cannot add nodes to the cluster: {error}"));
             self.directory.program.build.levels.check(level).map_err(unsupported_level)?;
         }
 
@@ -335,17 +327,14 @@ impl<'d> Enrolment<'d> {
             let message = format!(
                 "the cluster cannot reach {address}; this machine reaches it from {source}"
             );
-            return Err(Failure::new(FailureKind::Unavailable, message).hint(fix));
+            return Err(Failure::unavailable(message).hint(fix));
         }
 
-        Err(Failure::new(
-            FailureKind::Unavailable,
-            format_args!("the cluster cannot reach UDP {ports} at {address}"),
-        )
-        .hint(
-            "open the ports in the firewall, or specify the correct --address; --no-port-check \
+        Err(Failure::unavailable(format_args!("the cluster cannot reach UDP {ports} at {address}"))
+            .hint(
+                "open the ports in the firewall, or specify the correct --address; --no-port-check \
              skips this check",
-        ))
+            ))
     }
 
     /// Returns the file stem under which a new node's key is stored until the node has an id.

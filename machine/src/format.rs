@@ -6,7 +6,7 @@
 use crate::directory::FILE;
 use crate::system::System;
 use dfs_client::advice;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::format::{LevelRange, UnsupportedLevel};
 use dfs_core::types::id::NodeName;
 use dfs_nodes::{BackupSource, directory_level};
@@ -120,7 +120,7 @@ pub(crate) fn earlier_release(path: &Path) -> Failure {
         "{} belongs to release 0.3.0 or earlier, which this build cannot upgrade",
         path.display()
     );
-    Failure::new(FailureKind::Usage, message).hint(
+    Failure::usage(message).hint(
         "nothing was changed; copy the files through a mount of that release, as the changelog \
          describes",
     )
@@ -134,5 +134,5 @@ fn refusal(path: &Path, unsupported: UnsupportedLevel) -> Failure {
     let UnsupportedLevel { level, supported } = unsupported;
     let message =
         format!("{} has format level {level}, but this build supports {supported}", path.display());
-    Failure::new(FailureKind::Usage, message).hint(unsupported.fix())
+    Failure::usage(message).hint(unsupported.fix())
 }

@@ -16,7 +16,7 @@ use crate::local::LocalPlace;
 use crate::node::environment::with_node;
 use crate::recovery_key::RecoveryKey;
 use dfs_client::cluster::ClusterFile;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientSettings, Identity, advice, local_file};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{ClusterId, NodeId, NodeName, Role};
@@ -122,11 +122,7 @@ impl Founding {
         // Once the cluster runs, register the administrator's key by renewing its certificate, and
         // tie the key to this host.
         let finish = async |admin: &Client, file: MachineFile| {
-            admin
-                .joining()
-                .renew()
-                .await
-                .map_err(|error| Failure::new(FailureKind::Other, error))?;
+            admin.joining().renew().await.map_err(Failure::other)?;
             admin.admin().set_key_host(&file.name).await?;
             fill(admin).await?;
             if !self.gateway.is_given() {
@@ -197,10 +193,10 @@ impl Founding {
             Err(_) => RecoveryKey::generate(world)?,
             Ok(_) if is_own_key(&self.recovery_key) => RecoveryKey::read(&self.recovery_key)?,
             Ok(_) => {
-                return Err(Failure::new(
-                    FailureKind::AlreadyExists,
-                    format_args!("{} already exists", self.recovery_key.display()),
-                )
+                return Err(Failure::already_exists(format_args!(
+                    "{} already exists",
+                    self.recovery_key.display()
+                ))
                 .hint(
                     "it may be the key of another cluster; choose another file with --recovery-key",
                 ));
@@ -257,7 +253,7 @@ fn check_no_cluster(directory: &MachineDirectory) -> Result<Option<Vec<u8>>, Fai
         && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists())
     {
         let message = format!("{} already belongs to a cluster", directory.root().display());
-        return Err(Failure::new(FailureKind::AlreadyExists, message).hint(advice!(
+        return Err(Failure::already_exists(message).hint(advice!(
             "see {}; {} removes the machine from its cluster",
             "disks list",
             "leave"
@@ -284,15 +280,14 @@ async fn create_cluster(
 
     let wrapping_key = root.wrapping_key().filter(|_| cluster_settings.is_encrypted);
     if cluster_settings.is_encrypted && wrapping_key.is_none() {
-        return Err(Failure::new(FailureKind::Usage, "encryption needs an Ed25519 root key"));
+        return Err(Failure::usage("encryption needs an Ed25519 root key"));
     }
 
     // Discard the data of an interrupted `init`.
     let data = directory.data_of(&node).unwrap_or_default();
     directory.check_data(&data)?;
     if data.exists() {
-        std::fs::remove_dir_all(&data)
-            .map_err(|cause| Failure::local_file("remove", &data, &cause))?;
+        std::fs::remove_dir_all(&data).map_err(Failure::cannot("remove", &data))?;
     }
 
     // The cluster cannot issue certificates yet, so sign the first node's certificate with the
@@ -318,9 +313,7 @@ async fn create_cluster(
                 settings: cluster_settings,
                 wrapping_key,
             };
-            node.initialise(cluster)
-                .await
-                .map_err(|error| Failure::new(FailureKind::Other, error))?;
+            node.initialise(cluster).await.map_err(Failure::other)?;
 
             // Give the cluster an intermediate certificate authority, the issuer, so that it can
             // sign certificates.

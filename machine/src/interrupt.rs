@@ -1,6 +1,6 @@
 //! The signals that end a command: Ctrl-C (SIGINT), SIGTERM and a closed terminal (SIGHUP).
 
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use std::sync::LazyLock;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -24,9 +24,7 @@ impl Interrupt {
             Ok(Interrupt { interrupt, terminate, hangup })
         };
 
-        install().map_err(|cause| {
-            Failure::new(FailureKind::Other, format_args!("cannot handle signals: {cause}"))
-        })
+        install().map_err(|cause| Failure::other(format_args!("cannot handle signals: {cause}")))
     }
 
     /// Waits for the next SIGINT, SIGTERM or SIGHUP.

@@ -80,7 +80,7 @@ impl Joining {
                     "this invitation is for a different cluster; this machine belongs to {}",
                     file.cluster
                 );
-                return Err(Failure::new(FailureKind::AlreadyExists, message)
+                return Err(Failure::already_exists(message)
                     .hint(advice!("run {} first, or use another --dir", "leave")));
             }
 
@@ -112,11 +112,8 @@ impl Joining {
             && self.local.is_empty()
             && invitation.role == InvitedRole::Metadata
         {
-            return Err(Failure::new(
-                FailureKind::AlreadyExists,
-                "this machine already has a metadata node",
-            )
-            .hint(advice!("add disks with {}", "disks add")));
+            return Err(Failure::already_exists("this machine already has a metadata node")
+                .hint(advice!("add disks with {}", "disks add")));
         }
 
         let enrolment = self.plan(Enrolment::new(directory, file), &invitation.role)?;
@@ -319,9 +316,7 @@ impl GatewayOptions {
         for (key, option, address) in [("listen", "--s3-listen", listen)].into_iter().chain(console)
         {
             if !address.ip().is_loopback() && self.tls_certificate.is_none() && !self.allow_http {
-                return Err(Failure::new(
-                    FailureKind::Usage,
-                    format_args!("the gateway would serve {address} without encryption"),
+                return Err(Failure::usage(format_args!("the gateway would serve {address} without encryption"),
                 )
                 .hint("specify --tls-certificate and --tls-key, or accept plain HTTP with --allow-http (in a container: DFS_ALLOW_HTTP=1)"));
             }
@@ -348,8 +343,7 @@ impl GatewayOptions {
             table.insert(key.to_owned(), path.display().to_string().into());
         }
         if let Some((certificate, key)) = self.tls_certificate.clone().zip(self.tls_key.clone()) {
-            TlsCertificate::load(TlsFiles { certificate, key })
-                .map_err(|error| Failure::new(FailureKind::Usage, error))?;
+            TlsCertificate::load(TlsFiles { certificate, key }).map_err(Failure::usage)?;
         }
         Ok((listen.port(), table))
     }
@@ -411,7 +405,7 @@ fn check_validity_period(world: &World, invitation: &Invitation) -> Result<(), F
             utc(now),
             utc(invitation.created)
         );
-        return Err(Failure::new(FailureKind::Refused, message).hint(SET_CLOCK));
+        return Err(Failure::refused(message).hint(SET_CLOCK));
     }
 
     if invitation.expires <= now {

@@ -221,16 +221,14 @@ fn check_majority(
     excused: &[NodeId],
 ) -> Result<(), Failure> {
     if members.len() == 1 {
-        Err(Failure::new(FailureKind::Refused, format_args!("{node} is the only metadata node"))
-            .hint(advice!(
-                "add another with {} first; --force abandons the whole cluster",
-                "invite metadata"
-            )))
+        Err(Failure::refused(format_args!("{node} is the only metadata node")).hint(advice!(
+            "add another with {} first; --force abandons the whole cluster",
+            "invite metadata"
+        )))
     } else if !Majority::after_removal(members, node.id, excused).holds() {
-        Err(Failure::new(
-            FailureKind::Refused,
-            format_args!("the metadata nodes would have no majority without {node}"),
-        )
+        Err(Failure::refused(format_args!(
+            "the metadata nodes would have no majority without {node}"
+        ))
         .hint("the others must be up to date and out of maintenance; nothing was changed"))
     } else {
         Ok(())

@@ -39,6 +39,9 @@ pub mod recovery_key;
 pub mod replace;
 mod retirement;
 pub mod route;
+#[cfg(test)]
+#[path = "../../client/tests/sample/replies.rs"]
+mod sample;
 pub mod serve;
 pub mod space;
 mod startable;

@@ -15,7 +15,7 @@ mod process;
 pub use process::Process;
 
 use dfs_client::PROGRAM;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::local_file;
 use dfs_core::types::id::Role;
 use serde::{Deserialize, Serialize};
@@ -65,8 +65,7 @@ struct StartRequest {
 pub fn request_start(home: &Path, program: &Path) -> Result<(), Failure> {
     let request =
         StartRequest { program: program.into(), environment: std::env::vars_os().collect() };
-    let text =
-        serde_json::to_vec(&request).map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let text = serde_json::to_vec(&request).map_err(Failure::other)?;
     local_file::replace(&home.join(START), &text, 0o600)
 }
 

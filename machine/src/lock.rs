@@ -52,9 +52,7 @@ impl LockFile {
 
     /// Tries once to take the lock. Returns `None` if a conflicting lock is held.
     fn attempt(&self, kind: LockKind) -> Result<Option<Lock>, Failure> {
-        self.system
-            .try_lock(&self.path, kind)
-            .map_err(|cause| Failure::local_file("lock", &self.path, &cause))
+        self.system.try_lock(&self.path, kind).map_err(Failure::cannot("lock", &self.path))
     }
 }
 

@@ -166,8 +166,9 @@ impl<'m> MachineMirror<'m> {
             .is_some_and(|cluster| cluster.id != file.cluster)
         {
             let message = format!("the machine {} belongs to another cluster", file.name);
-            return Err(Failure::new(FailureKind::Usage, message)
-                .hint("choose the right one with --cluster or --dir"));
+            return Err(
+                Failure::usage(message).hint("choose the right one with --cluster or --dir")
+            );
         }
 
         Ok(MachineMirror { world, machine, host: file.name, admin, directory })
@@ -193,7 +194,7 @@ impl<'m> MachineMirror<'m> {
         name: Option<&FileName>,
     ) -> Result<InvitedSource, Failure> {
         let wrong_invitation = |cause: &str| {
-            Failure::new(FailureKind::Usage, cause)
+            Failure::usage(cause)
                 .hint(advice!("use the line that {} printed at the other site", "mirror allow"))
         };
         let InvitedRole::User(user) = &invitation.role else {
@@ -218,8 +219,7 @@ impl<'m> MachineMirror<'m> {
         if let Some(existing_file) =
             source_files.find(|file| matches!(existing_client_key(file, invitation), Ok(Some(_))))
         {
-            std::fs::copy(&existing_file, &path)
-                .map_err(|cause| Failure::local_file("write", &path, &cause))?;
+            std::fs::copy(&existing_file, &path).map_err(Failure::cannot("write", &path))?;
         }
 
         self.join(invitation, &path).await.map_err(|failure| match failure.kind {
@@ -257,10 +257,10 @@ impl<'m> MachineMirror<'m> {
             None if names.is_empty() => Err(wrong_invitation(&format!(
                 "{user} is not allowed to mirror any directory of that cluster"
             ))),
-            None => Err(Failure::new(
-                FailureKind::Usage,
-                format_args!("{user} is allowed to mirror {}", names.join(", ")),
-            )
+            None => Err(Failure::usage(format_args!(
+                "{user} is allowed to mirror {}",
+                names.join(", ")
+            ))
             .hint("choose one with --source")),
         }
     }
@@ -336,10 +336,7 @@ impl<'m> MachineMirror<'m> {
 
         self.machine.source_path_file(root).record(&source.status)?;
         let path = self.machine.mirror_file(root, SOURCE);
-        self.machine
-            .system
-            .rename(&source.path, &path)
-            .map_err(|cause| Failure::local_file("write", &path, &cause))?;
+        self.machine.system.rename(&source.path, &path).map_err(Failure::cannot("write", &path))?;
         self.join(&invitation, &target_file).await?;
 
         // Revoke the invitation, because joining with an existing key does not use it up.
@@ -357,8 +354,7 @@ impl<'m> MachineMirror<'m> {
                 .as_ref()
                 .map_or("the machine on which the mirror was added", |activity| &activity.host);
             let message = format!("{} has no key for this mirror's source", self.host);
-            return Err(Failure::new(FailureKind::NotFound, message)
-                .hint(format_args!("run this on {host}")));
+            return Err(Failure::not_found(message).hint(format_args!("run this on {host}")));
         }
 
         Ok(path)

@@ -6,7 +6,7 @@
 
 use crate::directory::MachineDirectory;
 use crate::system::System;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::local_file;
 use dfs_core::types::id::NodeName;
 use std::ffi::OsString;
@@ -68,8 +68,7 @@ pub fn check(machine: &MachineDirectory, path: &Path) -> Result<Option<String>, 
         "nothing is mounted at {}, so chunks would go to the wrong disk",
         missing_point.display()
     );
-    Err(Failure::new(FailureKind::Refused, message)
-        .hint("mount the disk there; for a trial, add --same-disk"))
+    Err(Failure::refused(message).hint("mount the disk there; for a trial, add --same-disk"))
 }
 
 /// Records the mount point of the disk that holds the node's `data` directory.

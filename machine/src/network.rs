@@ -2,7 +2,7 @@
 
 use super::file::MachineFile;
 use dfs_client::Client;
-use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::failure::{Failure, plain};
 use dfs_core::limit::JOINED_NODES_MAX;
 use dfs_core::types::id::Role;
 use dfs_transport::address::HostAddress;
@@ -56,11 +56,8 @@ pub async fn own_address(peer: Option<SocketAddr>) -> Result<IpAddr, Failure> {
 
     match interfaces().as_slice() {
         [interface] => Ok(interface.address.into()),
-        _ => Err(Failure::new(
-            FailureKind::Usage,
-            "cannot determine which address others use to reach this machine",
-        )
-        .hint("specify it with --address")),
+        _ => Err(Failure::usage("cannot determine which address others use to reach this machine")
+            .hint("specify it with --address")),
     }
 }
 
@@ -110,11 +107,8 @@ pub fn suspicious_address_reason(peer: IpAddr) -> Option<String> {
 /// Fails if other machines could not use an address.
 pub fn check_address(address: IpAddr) -> Result<(), Failure> {
     if address.is_unspecified() || address.is_multicast() {
-        return Err(Failure::new(
-            FailureKind::Usage,
-            format_args!("others cannot reach this machine at {address}"),
-        )
-        .hint("specify one of this machine's own addresses"));
+        return Err(Failure::usage(format_args!("others cannot reach this machine at {address}"))
+            .hint("specify one of this machine's own addresses"));
     }
     Ok(())
 }
@@ -150,10 +144,11 @@ pub fn bind(world: &World, file: &MachineFile, port: u16) -> Result<TestSocket, 
     TestSocket::bind(world, (file.listen, port).into()).map_err(|cause| {
         // A machine that has not joined yet has the id 0, and no `machine.toml` to edit.
         let choice = if file.id == 0 { "--port" } else { "the first `port` in machine.toml" };
-        Failure::new(
-            FailureKind::Other,
-            format_args!("cannot use UDP port {port} of {}: {}", file.listen, plain(&cause)),
-        )
+        Failure::other(format_args!(
+            "cannot use UDP port {port} of {}: {}",
+            file.listen,
+            plain(&cause)
+        ))
         .hint(format_args!(
             "stop the program that is using it, or choose other ports with {choice}"
         ))

@@ -10,7 +10,7 @@ pub use service_disk::ServiceDisk;
 
 use crate::interrupt::Interrupt;
 use dfs_client::ShellCommand;
-use dfs_client::failure::{Failure, FailureKind, USE_CLUSTER_RELEASE};
+use dfs_client::failure::{Failure, USE_CLUSTER_RELEASE};
 use dfs_core::format::build::Build;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
@@ -36,7 +36,7 @@ const INITIALISE_RETRY: Duration = Duration::from_secs(1);
 pub fn end_with(parent: i32) -> Result<(), Failure> {
     let outcome = set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from);
     outcome.map_err(|cause| {
-        Failure::new(FailureKind::Other, format_args!("cannot watch the parent process: {cause}"))
+        Failure::other(format_args!("cannot watch the parent process: {cause}"))
     })?;
 
     // Check that the parent still runs: if it exited before the call above, no signal comes.
@@ -82,9 +82,7 @@ pub async fn run(
     let watchdog_scope = World::production("watchdog").scope;
     let signal = async || interrupt.received().await;
     let node = operate(settings.clone(), disk, initialisation, open, signal);
-    let outcome = watchdog::watch(&watchdog_scope, node)
-        .await
-        .map_err(|failure| Failure::new(FailureKind::Other, failure))?;
+    let outcome = watchdog::watch(&watchdog_scope, node).await.map_err(Failure::other)?;
 
     let is_failed_member = outcome.is_err() && settings.role.role() == Role::Metadata;
     if is_failed_member && let Some(environment) = opened {
@@ -179,15 +177,15 @@ fn explain_exit(reason: &str) -> Failure {
     let refusal = Refusal::UnsupportedVersion;
     if reason.ends_with(&refusal.to_string()) {
         let message = format!("cannot join the cluster: {refusal}");
-        return Failure::new(FailureKind::Usage, message).hint(USE_CLUSTER_RELEASE);
+        return Failure::usage(message).hint(USE_CLUSTER_RELEASE);
     }
-    Failure::new(FailureKind::Other, reason)
+    Failure::other(reason)
 }
 
 /// Converts a start error, and adds advice if the data directory is unexpectedly empty.
 fn explain_start_error(error: StartError, disk: Option<&ServiceDisk>) -> Failure {
     if !matches!(error, StartError::Empty) {
-        return Failure::new(FailureKind::Other, error);
+        return Failure::other(error);
     }
 
     let advice = match disk {
@@ -199,8 +197,7 @@ fn explain_start_error(error: StartError, disk: Option<&ServiceDisk>) -> Failure
         }
         None => "if the node is new or its disk was replaced, start it once with --join".to_owned(),
     };
-    Failure::new(FailureKind::LocalFile, error)
-        .hint(format_args!("check that its disk is mounted; {advice}"))
+    Failure::local(error).hint(format_args!("check that its disk is mounted; {advice}"))
 }
 
 /// Keeps the disk's label file and its copy of `machine.toml` up to date. Never returns.
@@ -227,10 +224,9 @@ async fn initialise(node: &Node, initialisation: Option<InitialiseCluster>) -> F
                 continue;
             }
             Err(error @ InitialiseError::AlreadyInitialised) => {
-                return Failure::new(FailureKind::AlreadyExists, error)
-                    .hint("start it without --init");
+                return Failure::already_exists(error).hint("start it without --init");
             }
-            Err(error) => return Failure::new(FailureKind::Other, error),
+            Err(error) => return Failure::other(error),
         }
 
         // The cluster is initialised. Never return, because the caller would take that for a

@@ -3,7 +3,7 @@
 //! Both have the same keys, so the cluster would let the clone remove the original's nodes.
 
 use super::file::{MachineFile, MachineNode};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{ClusterNodes, advice};
 use dfs_core::types::id::Role;
 
@@ -27,7 +27,7 @@ pub fn check(
     let Some((_, entry)) = conflict else { return Ok(()) };
 
     let message = format!("the cluster knows {name} at {}, not at {own_address}", entry.address);
-    Err(Failure::new(FailureKind::Refused, message).hint(advice!(
+    Err(Failure::refused(message).hint(advice!(
         "if this machine is a clone, {} resets it; if its address has changed, start the service",
         "leave --force"
     )))

@@ -4,7 +4,7 @@
 //! to root's files. The switch affects only the calling thread and threads started later, so it
 //! must happen before any other thread starts.
 
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use rustix::fs::{Gid, Uid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use std::io;
@@ -119,8 +119,8 @@ fn act_as(Owner { user, group }: Owner) -> Result<(), Failure> {
 
 /// Returns the error for a failed switch of the user or group id.
 fn failed(cause: rustix::io::Errno) -> Failure {
-    Failure::new(
-        FailureKind::Other,
-        format_args!("cannot change the user of this process: {}", io::Error::from(cause)),
-    )
+    Failure::other(format_args!(
+        "cannot change the user of this process: {}",
+        io::Error::from(cause)
+    ))
 }

@@ -212,13 +212,11 @@ impl Recovery {
             let reply = timeout(ANSWER_WITHIN, client.admin().settings()).await;
             client.close().await;
             if let Ok(Ok(_)) = reply {
-                return Err(Failure::new(FailureKind::Refused, "the cluster has a leader").hint(
-                    advice!(
-                        "see {}; to replace its metadata, stop the service on every machine with a \
+                return Err(Failure::refused("the cluster has a leader").hint(advice!(
+                    "see {}; to replace its metadata, stop the service on every machine with a \
                          metadata node, rename that node's directory, and start the service again",
-                        "status"
-                    ),
-                ));
+                    "status"
+                )));
             }
         }
 
@@ -226,7 +224,7 @@ impl Recovery {
         for MachineNode { name, .. } in file.nodes_of(Role::Metadata) {
             let lock = timeout(STOP_WITHIN, directory.node_lock(name).acquire()).await;
             locks.push(lock.map_err(|_| {
-                Failure::new(FailureKind::Other, format_args!("{name} does not stop"))
+                Failure::other(format_args!("{name} does not stop"))
                     .hint("its disk may hang; recover on another machine")
             })??);
         }
@@ -240,10 +238,10 @@ impl Recovery {
         }
 
         if state.hosts.contains(&file.name) {
-            return Err(Failure::new(
-                FailureKind::AlreadyExists,
-                format_args!("the cluster already has a host named {}", file.name),
-            )
+            return Err(Failure::already_exists(format_args!(
+                "the cluster already has a host named {}",
+                file.name
+            ))
             .hint(
                 "choose another name; to restore that host, copy its machine.toml from one of its \
                  data disks",
@@ -262,11 +260,10 @@ impl Recovery {
         existing_file: Option<MachineFile>,
     ) -> Result<(MachineFile, MachineNode), Failure> {
         let (Some(highest_id), Some(_)) = (self.request.lost.last(), &self.root) else {
-            return Err(Failure::new(FailureKind::Usage, "this machine has no metadata node")
-                .hint(
-                    "run this on a machine that has one, or restore a backup here with --lost and \
+            return Err(Failure::usage("this machine has no metadata node").hint(
+                "run this on a machine that has one, or restore a backup here with --lost and \
                      --recovery-key",
-                ));
+            ));
         };
 
         // Leave a gap in the ids, for nodes that may have joined after the backup was made.
@@ -298,8 +295,7 @@ impl Recovery {
         let data = directory.data_of(&node).unwrap_or_default();
         directory.check_data(&data)?;
         if data.exists() {
-            std::fs::remove_dir_all(&data)
-                .map_err(|cause| Failure::local_file("remove", &data, &cause))?;
+            std::fs::remove_dir_all(&data).map_err(Failure::cannot("remove", &data))?;
         }
         NewDirectory::of_service(&data, directory)?.create()?;
 
@@ -343,8 +339,8 @@ impl Recovery {
 
         match outcome {
             Ok(recovery) => recovery.map_err(|error| explain(error, settings)),
-            Err(error @ StartError::InUse) => Err(Failure::new(FailureKind::Other, error).into()),
-            Err(error) => Err(Failure::new(FailureKind::LocalFile, error).into()),
+            Err(error @ StartError::InUse) => Err(Failure::other(error).into()),
+            Err(error) => Err(Failure::local(error).into()),
         }
     }
 
@@ -363,9 +359,9 @@ impl Recovery {
         let Some(admin) = &report.admin else { return Ok(()) };
         // The private key is unavailable if the administrator's certificate comes from an external
         // authority.
-        let key = admin.key.ok_or_else(|| {
-            Failure::new(FailureKind::Usage, "the administrator's key is of a different type")
-        })?;
+        let key = admin
+            .key
+            .ok_or_else(|| Failure::usage("the administrator's key is of a different type"))?;
 
         with_node(report.settings.clone(), program.build, async |node| {
             let admin =

@@ -7,7 +7,7 @@ use super::directory::{HOST, MachineDirectory};
 use super::file::MachineFile;
 use crate::Notes;
 use dfs_client::cluster::ClusterFile;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientError, ClientSettings, advice, local_file};
 use dfs_core::model::PrivateKey;
 use dfs_core::model::encryption::EncryptionKey;
@@ -48,16 +48,13 @@ impl RecoveryKey {
 
     /// Reads the cluster's root key and certificate from a recovery key file.
     pub fn read(path: &Path) -> Result<RecoveryKey, Failure> {
-        let text = IdentityPart::Key
-            .read(path)
-            .map_err(|error| Failure::new(FailureKind::LocalFile, error))?;
+        let text = IdentityPart::Key.read(path).map_err(Failure::local)?;
 
         // Skip the heading before the first PEM block.
         let root =
             Authority::from_recovery_pem(text.find("-----").map_or("", |start| &text[start..]));
-        root.map(RecoveryKey).map_err(|error| {
-            Failure::new(FailureKind::Usage, format_args!("{}: {error}", path.display()))
-        })
+        root.map(RecoveryKey)
+            .map_err(|error| Failure::usage(format_args!("{}: {error}", path.display())))
     }
 
     /// Returns the recovery key in `ca.key` next to the root certificate `ca`, if there is one.
@@ -91,7 +88,7 @@ impl RecoveryKey {
 
     /// Fails unless this recovery key belongs to the root certificate `root`, given in DER.
     pub fn check_root(&self, root: &[u8]) -> Result<(), Failure> {
-        if root == self.root() { Ok(()) } else { Err(wrong_cluster()) }
+        (root == self.root()).ok_or_else(wrong_cluster)
     }
 
     /// Creates an intermediate certificate authority, and returns the request that installs it.
@@ -108,9 +105,7 @@ impl RecoveryKey {
         holder: &KeyHolder,
         key: OwnPrivateKey,
     ) -> Result<CertificateChain, Failure> {
-        self.0
-            .certify(holder, key.public(), world.wall_clock.now())
-            .map_err(|error| Failure::new(FailureKind::Usage, error))
+        self.0.certify(holder, key.public(), world.wall_clock.now()).map_err(Failure::usage)
     }
 
     /// Creates a client with the rights of an administrator.
@@ -191,11 +186,7 @@ impl RecoveryKey {
     pub(crate) fn check_issuer(&self, certificate: Option<&[u8]>) -> Result<(), Failure> {
         let is_own =
             certificate.is_some_and(|der| self.0.has_issued(&certificates_pem(&[der.to_vec()])));
-        if is_own {
-            Ok(())
-        } else {
-            Err(wrong_cluster().hint(advice!("use the one that {} wrote", "init")))
-        }
+        is_own.ok_or_else(|| wrong_cluster().hint(advice!("use the one that {} wrote", "init")))
     }
 
     /// Writes new certificates for a host and all its nodes.
@@ -247,10 +238,10 @@ impl RecoveryKey {
 
 /// Returns the error for a recovery key that belongs to another cluster.
 fn wrong_cluster() -> Failure {
-    Failure::new(FailureKind::Usage, "this is the recovery key of another cluster")
+    Failure::usage("this is the recovery key of another cluster")
         .hint(advice!("use the one that {} wrote for this cluster", "init"))
 }
 
 fn failed(error: impl std::fmt::Display) -> Failure {
-    Failure::new(FailureKind::Other, error)
+    Failure::other(error)
 }

@@ -57,10 +57,9 @@ impl Replacement {
         let name = old_node.name;
         let old_path = directory.data_of(old_node).unwrap_or_default();
         let Some(index) = file.nodes.iter().position(|node| node == old_node) else {
-            return Err(Failure::new(
-                FailureKind::Refused,
-                format_args!("another command replaced or removed {name}"),
-            )
+            return Err(Failure::refused(format_args!(
+                "another command replaced or removed {name}"
+            ))
             .hint(advice!("see {}", "disks list")));
         };
         let (disk, mut warnings) = self.check_disk(directory, &file, old_node)?;
@@ -182,10 +181,10 @@ impl Replacement {
                 if label != own_label
                     && file.nodes.iter().any(|node| file.label_of(node) == label) =>
             {
-                Err(Failure::new(
-                    FailureKind::AlreadyExists,
-                    format_args!("{path_text} holds the disk of {}", label.node),
-                )
+                Err(Failure::already_exists(format_args!(
+                    "{path_text} holds the disk of {}",
+                    label.node
+                ))
                 .hint(mount_advice()))
             }
             Some(label)
@@ -193,10 +192,10 @@ impl Replacement {
             {
                 Ok(())
             }
-            _ if self.keep_data => Err(Failure::new(
-                FailureKind::Usage,
-                format_args!("{path_text} contains no chunks of {}", own_label.node),
-            )
+            _ if self.keep_data => Err(Failure::usage(format_args!(
+                "{path_text} contains no chunks of {}",
+                own_label.node
+            ))
             .hint("mount its disk, or omit --keep-data")),
             _ => disk.check_empty().map_err(|failure| match (failure.kind, &self.new) {
                 (FailureKind::AlreadyExists, None) => failure
@@ -276,7 +275,7 @@ async fn check_old_disk_unneeded(
             .metadata
             .iter()
             .any(|member| member.address.node == node.id && member.replicates());
-        let failure = Failure::new(FailureKind::Refused, format_args!("{node} still works"))
+        let failure = Failure::refused(format_args!("{node} still works"))
             .hint("stop the service, and run this again ten seconds later");
         return if is_working { Err(failure) } else { Ok(()) };
     }
@@ -289,25 +288,22 @@ async fn check_old_disk_unneeded(
         && info.silent_ms < Some(WORKING_SILENCE_MS)
         && info.load.is_some_and(|load| !load.refuses_chunks || load.is_waiting_for_key);
     if is_working {
-        return Err(Failure::new(
-            FailureKind::Refused,
-            format_args!("the disk of {node} still works"),
-        )
-        .hint(advice!(
-            "use {} and {}, which keep all copies; or add --force",
-            "disks add",
-            "disks remove"
-        )));
+        return Err(Failure::refused(format_args!("the disk of {node} still works")).hint(
+            advice!(
+                "use {} and {}, which keep all copies; or add --force",
+                "disks add",
+                "disks remove"
+            ),
+        ));
     }
 
     // Count the chunks that no other live node has. The per-file callback is not needed, so it is
     // `drop`.
     match client.admin().count_remaining_copies(node.id, drop).await?.unavailable {
         0 => Ok(()),
-        chunks => Err(Failure::new(
-            FailureKind::Refused,
-            format_args!("no other live node has {chunks} of the chunks on {node}"),
-        )
+        chunks => Err(Failure::refused(format_args!(
+            "no other live node has {chunks} of the chunks on {node}"
+        ))
         .hint(
             "start the nodes that are down, or mount its old disk again; --force abandons these \
              chunks",

@@ -147,12 +147,9 @@ async fn drain_or_lock(
 /// Returns the error for a node whose lock another process holds, but which did not register in
 /// time.
 pub fn registration_timeout(node: NodeName) -> Failure {
-    Failure::new(
-        FailureKind::Unavailable,
-        format_args!(
-            "{node} has not registered, but it is running or another command is removing it"
-        ),
-    )
+    Failure::unavailable(format_args!(
+        "{node} has not registered, but it is running or another command is removing it"
+    ))
     .hint(advice!(
         "see {}; if the node hangs, restart the service without its disk, and run this again",
         "doctor"
@@ -178,10 +175,10 @@ pub async fn check_unused(
         return Ok(());
     }
 
-    Err(Failure::new(
-        FailureKind::Refused,
-        format_args!("the cluster does not know {}, but its disk may contain chunks", node.name),
-    )
+    Err(Failure::refused(format_args!(
+        "the cluster does not know {}, but its disk may contain chunks",
+        node.name
+    ))
     .hint(
         "start the service, and run this again when the node is alive; to abandon the chunks, \
          unmount the disk",

@@ -4,7 +4,7 @@
 //! check for links alone would race with that, so root refuses every path with such an entry.
 
 use crate::privileges::{Owner, user_name};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::local_file::directory_of;
 use rustix::fs::{Mode, getxattr};
 use rustix::io::Errno;
@@ -117,7 +117,7 @@ impl Route {
             }
         };
         let hint = format!("choose a path whose parents belong to root, or {remedy}");
-        Err(Failure::new(FailureKind::LocalFile, message).hint(hint))
+        Err(Failure::local(message).hint(hint))
     }
 }
 
@@ -148,7 +148,7 @@ fn writers(directory: &Path, entry: Option<&Metadata>) -> io::Result<Vec<Option<
 /// Returns the route of `path` if this thread runs as root. Other users are not restricted.
 pub(crate) fn for_root(path: &Path) -> Result<Option<Route>, Failure> {
     let route = (Owner::of_process().user == ROOT).then(|| Route::trace(path)).transpose();
-    route.map_err(|cause| Failure::local_file("find", path, &cause))
+    route.map_err(Failure::cannot("find", path))
 }
 
 /// Fails if this thread runs as root, and another account can change where `path` leads.

@@ -13,7 +13,7 @@ mod tree;
 use crate::directory::MachineDirectory;
 use crate::file::{MachineFile, MachineNode};
 use child::Children;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::words::names;
 use dfs_core::types::id::{InodeId, NodeName, Role};
 use dfs_nodes::settings::{GatewaySettings, NodeSettings};
@@ -82,9 +82,8 @@ pub async fn serve(
     mut signal: impl AsyncFnMut(),
 ) -> Result<(), Failure> {
     let lock = directory.service_lock().try_acquire().await?;
-    let _lock = lock.ok_or_else(|| {
-        Failure::new(FailureKind::AlreadyExists, "the service is already running on this machine")
-    })?;
+    let _lock = lock
+        .ok_or_else(|| Failure::already_exists("the service is already running on this machine"))?;
 
     // Fail at once if the host's key is unusable.
     directory.client(world, &file)?;
@@ -106,7 +105,7 @@ pub async fn serve(
     let mut notifier = Notifier::from_environment();
     let supervisor =
         Supervisor::start_dynamic(&world.scope, tree::of(&service), actors, &process_actors).await;
-    let supervisor = supervisor.map_err(|reason| Failure::new(FailureKind::Other, reason))?;
+    let supervisor = supervisor.map_err(Failure::other)?;
     // Start the nodes even if the mirrors cannot be listed. The task that polls `machine.toml` logs
     // that error.
     service.children.reconcile(&file.nodes, &directory.mirrors().unwrap_or_default());
@@ -116,7 +115,7 @@ pub async fn serve(
         biased;
         () = signal() => None,
         Some(outcome) = exits.recv() => Some(outcome),
-        reason = supervisor.gave_up() => Some(Err(Failure::new(FailureKind::Other, reason))),
+        reason = supervisor.gave_up() => Some(Err(Failure::other(reason))),
     };
     supervisor.stop().await;
 
@@ -164,11 +163,8 @@ impl ServiceState {
                 // The machine has joined again as another host. Fail, so that systemd restarts the
                 // service.
                 Ok(Some(_)) => {
-                    break Err(Failure::new(
-                        FailureKind::Other,
-                        "this machine left its cluster and rejoined",
-                    )
-                    .hint("start the service again"));
+                    break Err(Failure::other("this machine left its cluster and rejoined")
+                        .hint("start the service again"));
                 }
                 Ok(None) => {
                     tracing::info!("this machine has left its cluster");

@@ -1,6 +1,6 @@
 //! Checks that a file system has free space for chunks beyond a storage node's reserve.
 
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::unit::ByteCount;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -34,7 +34,7 @@ impl DiskSpace {
                 "the disk of {path_text} is too small: it has {size}, and a node keeps {reserve} \
                  free"
             );
-            return Err(Failure::new(FailureKind::Refused, message).hint(
+            return Err(Failure::refused(message).hint(
                 "check that the disk is mounted; or lower reserve_bytes in machine.toml, on a new \
                  machine with --reserve-bytes",
             ));

@@ -2,7 +2,7 @@
 
 use crate::directory::{MachineDirectory, runs_under_systemd};
 use crate::file::{MachineFile, MachineNode};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::id::Role;
 use dfs_nodes::settings::{GatewaySettings, NodeSettings};
 use std::net::{SocketAddr, TcpListener};
@@ -77,8 +77,7 @@ impl MachineDirectory {
     /// Fails if the systemd unit of this machine could not write to the data directory `path`.
     pub(crate) fn check_unprotected(&self, path: &Path) -> Result<(), Failure> {
         match PROTECTED.iter().find(|protected| path.starts_with(protected)) {
-            Some(protected) if runs_under_systemd(self.root()) => Err(Failure::new(
-                FailureKind::Usage,
+            Some(protected) if runs_under_systemd(self.root()) => Err(Failure::usage(
                 format_args!("under systemd, the service cannot write under {protected}"),
             )
             .hint("mount the disk under /mnt or /srv")),
@@ -100,7 +99,7 @@ pub(crate) fn check_distinct(file: &MachineFile, addresses: &[SocketAddr]) -> Re
         };
 
         let message = format!("{user} uses the TCP port {}", address.port());
-        return Err(Failure::new(FailureKind::Usage, message).hint("choose another port"));
+        return Err(Failure::usage(message).hint("choose another port"));
     }
     Ok(())
 }
@@ -113,7 +112,6 @@ fn overlap(first: SocketAddr, second: SocketAddr) -> bool {
 
 /// Binds a TCP address, to check that it is free.
 pub(crate) fn probe_port(address: SocketAddr) -> Result<TcpListener, Failure> {
-    TcpListener::bind(address).map_err(|cause| {
-        Failure::new(FailureKind::Other, format_args!("cannot listen on {address}: {cause}"))
-    })
+    TcpListener::bind(address)
+        .map_err(|cause| Failure::other(format_args!("cannot listen on {address}: {cause}")))
 }

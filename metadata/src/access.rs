@@ -127,7 +127,7 @@ impl<'v> Access<'v> {
     /// # Errors
     /// [`Refusal::NotPermitted`].
     pub fn require_admin(&self) -> Result<(), Refusal> {
-        if self.requester.is_privileged { Ok(()) } else { Err(Refusal::NotPermitted) }
+        self.requester.is_privileged.ok_or(Refusal::NotPermitted)
     }
 
     /// Checks that the caller may see the state of the cluster.
@@ -135,11 +135,7 @@ impl<'v> Access<'v> {
     /// # Errors
     /// [`Refusal::NotObserver`].
     pub fn require_observer(&self) -> Result<(), Refusal> {
-        if self.is_observer() {
-            Ok(())
-        } else {
-            Err(Refusal::NotObserver { user: self.requester.user.clone() })
-        }
+        self.is_observer().ok_or_else(|| Refusal::NotObserver { user: self.requester.user.clone() })
     }
 
     /// Returns true for administrators, hosts and members of the observers group.

@@ -195,6 +195,7 @@ pub use snapshot::query::{diff_snapshots, list_roots, list_snapshots};
 pub use snapshot::schedule::{RunSchedule, due_schedules, late_schedules};
 pub use table::{
     Changes, DamagedRecord, MetadataError, Pairs, ReadScope, StateError, StateOverlay, StateReader,
+    is_empty_range,
 };
 pub use tree::path::ancestors_of;
 pub use tree::usage::{WriteLimits, root_quota, wasteful_files};

@@ -17,8 +17,7 @@ pub use key::Key;
 pub use page::PageBudget;
 pub use queue::{Queue, QueueBounds};
 pub use range::{KeyRange, RowScan};
-pub(super) use view::is_empty;
-pub use view::{Changes, Pairs, ReadScope, StateOverlay, StateReader};
+pub use view::{Changes, Pairs, ReadScope, StateOverlay, StateReader, is_empty_range};
 
 use dfs_core::format::{FormatLevel, at_level, encoding};
 use serde::Serialize;

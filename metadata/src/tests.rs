@@ -156,7 +156,7 @@ impl StateReader for Memory {
     ) -> Result<Pairs, StateError> {
         self.scans.set(self.scans.get() + 1);
         self.scan_limit_max.set(self.scan_limit_max.get().max(limit));
-        if is_empty(start, end) {
+        if crate::is_empty_range(start, end) {
             return Ok(Pairs::new());
         }
 
@@ -173,18 +173,6 @@ impl StateReader for Memory {
         self.skipped.set(self.skipped.get() + tombstones);
 
         Ok(pairs)
-    }
-}
-
-/// Returns true if the bounds form an empty range, on which `BTreeMap::range` may panic.
-fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
-    match (start, end) {
-        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
-        (Bound::Included(start), Bound::Included(end)) => start > end,
-        (
-            Bound::Included(start) | Bound::Excluded(start),
-            Bound::Included(end) | Bound::Excluded(end),
-        ) => start >= end,
     }
 }
 

@@ -9,7 +9,7 @@ use tracing::Level;
 use crate::AUDIT_TARGET;
 use crate::settings::{LogFilter, LogFormat};
 use audit::AuditLog;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use std::fmt;
 use std::path::Path;
 use tracing::{Event, Subscriber};
@@ -73,8 +73,7 @@ pub fn start(
             .with(audit)
             .try_init(),
     };
-    outcome
-        .map_err(|error| Failure::new(FailureKind::Other, format_args!("cannot log: {error}")))?;
+    outcome.map_err(|error| Failure::other(format_args!("cannot log: {error}")))?;
 
     // Log panics as events, so that programs that parse the log see them.
     std::panic::set_hook(Box::new(|panic| {

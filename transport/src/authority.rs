@@ -136,9 +136,7 @@ impl Authority {
 
         let (_, x509) =
             X509Certificate::from_der(&der).map_err(|_| AuthorityError::NotACertificate)?;
-        if !x509.is_ca() {
-            return Err(AuthorityError::NotAnAuthority);
-        }
+        x509.is_ca().ok_or(AuthorityError::NotAnAuthority)?;
         if x509.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
             return Err(AuthorityError::NotItsKey);
         }

@@ -292,6 +292,14 @@ impl Exchange {
         send.refuse(refusal).await
     }
 
+    /// Sends the reply or the refusal. A failure is ignored, because the peer retries or has left.
+    pub async fn respond<T: Serialize>(self, outcome: Result<T, Refusal>) {
+        match outcome {
+            Ok(reply) => drop(self.reply(&reply).await),
+            Err(refusal) => drop(self.refuse(refusal).await),
+        }
+    }
+
     /// Ends the sending direction. Everything sent so far reaches the peer, even if the exchange is
     /// dropped afterwards.
     ///

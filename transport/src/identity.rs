@@ -64,9 +64,7 @@ impl FromStr for TrustDomain {
     fn from_str(text: &str) -> Result<TrustDomain, InvalidName> {
         let is_well_formed =
             text.len() == 16 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-        if !is_well_formed {
-            return Err(InvalidName::Domain);
-        }
+        is_well_formed.ok_or(InvalidName::Domain)?;
 
         u64::from_str_radix(text, 16).map(TrustDomain).map_err(|_| InvalidName::Domain)
     }
@@ -121,9 +119,7 @@ impl PeerIdentity {
                 }
             }
             Role::Client | Role::Admin | Role::Gateway | Role::Host | Role::Joiner => {
-                if !Principal::is_name(name) {
-                    return Err(InvalidName::Client);
-                }
+                Principal::is_name(name).ok_or(InvalidName::Client)?;
             }
         }
 

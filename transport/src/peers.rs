@@ -65,6 +65,18 @@ pub struct Destination {
 }
 
 impl Destination {
+    /// The storage node `node` at `address`.
+    #[must_use]
+    pub fn storage(node: NodeId, address: SocketAddr) -> Destination {
+        Destination { address, role: Role::Storage, node: Some(node) }
+    }
+
+    /// The metadata node `node` at `address`.
+    #[must_use]
+    pub fn metadata(node: NodeId, address: SocketAddr) -> Destination {
+        Destination { address, role: Role::Metadata, node: Some(node) }
+    }
+
     fn kind(&self) -> PeerKind {
         PeerKind { role: self.role, node: self.node }
     }

@@ -288,11 +288,8 @@ impl quinn::crypto::HmacKey for ResetKey {
         // Compare the MACs of the two signatures, so that the time taken reveals nothing.
         let mac = |bytes: &[u8]| self.hkdf.hmac_sign(&self.key, bytes);
         let expected = mac(data);
-        if mac(expected.as_ref()).as_ref() == mac(signature).as_ref() {
-            Ok(())
-        } else {
-            Err(quinn::crypto::CryptoError)
-        }
+        (mac(expected.as_ref()).as_ref() == mac(signature).as_ref())
+            .ok_or(quinn::crypto::CryptoError)
     }
 }
 

@@ -198,7 +198,7 @@ impl PublicKeyGate {
             return Ok(self.endpoint.key_id());
         }
 
-        let destination = Destination { address, role: Role::Metadata, node: Some(node) };
+        let destination = Destination::metadata(node, address);
         let key = self.endpoint.peers().public_key_of(&destination, MEMBER_KEY_WITHIN).await;
         key.ok_or(Refusal::Unavailable)
     }
@@ -516,11 +516,7 @@ impl PublicKeyGate {
                 && last_listing != Some(listing)
             {
                 let own_key = self.describe_own_public_key(key);
-                let destination = Destination {
-                    address: leader.address,
-                    role: Role::Metadata,
-                    node: Some(leader.node),
-                };
+                let destination = Destination::metadata(leader.node, leader.address);
                 let candidate = own_key.clone();
 
                 let is_up_to_date = self.raft.read_local(move |view| {

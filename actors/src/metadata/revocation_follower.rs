@@ -7,7 +7,7 @@
 //! after refusing a removed or unknown node, it asks the other members for the current membership.
 
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::{KeyId, NodeId, Role};
+use dfs_core::types::id::{KeyId, NodeId};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::WhoLeads;
 use dfs_engine::raft::RaftHandle;
@@ -129,13 +129,8 @@ impl RevocationFollower {
         let deadline = Instant::now() + PAUSE;
         let others =
             members.iter().filter(|member| Some(member.node) != self.endpoint.identity().node());
-        let others: Vec<_> = others
-            .map(|other| Destination {
-                address: other.address,
-                role: Role::Metadata,
-                node: Some(other.node),
-            })
-            .collect();
+        let others: Vec<_> =
+            others.map(|other| Destination::metadata(other.node, other.address)).collect();
         let calls: Vec<_> = others
             .iter()
             .map(|destination| {

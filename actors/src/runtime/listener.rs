@@ -268,11 +268,7 @@ impl Router {
         // Check the sender's role for the outer request, and again for each request inside it.
         let check_role = |inbound: &InboundRequest| {
             let is_permitted = route.requests.permits(inbound.peer.role, inbound.method);
-            if is_permitted {
-                Ok(())
-            } else {
-                Err(Rejection::new(Refusal::NotPermitted, "not_permitted"))
-            }
+            is_permitted.ok_or_else(|| Rejection::new(Refusal::NotPermitted, "not_permitted"))
         };
         check_role(inbound)?;
         if inbound.service == ServeForwarded::SERVICE && inbound.method == ServeForwarded::METHOD {

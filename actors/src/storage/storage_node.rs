@@ -7,7 +7,7 @@ use dfs_core::limit::LATE_WRITES_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::{CopyProof, Permission, Token};
 use dfs_core::types::checksum::Digest;
-use dfs_core::types::id::{ChunkId, Epoch, NodeId, Role};
+use dfs_core::types::id::{ChunkId, Epoch, NodeId};
 use dfs_core::types::time::ClusterTime;
 use dfs_core::types::traffic::Traffic;
 use dfs_core::wire::NodeAddress;
@@ -224,5 +224,5 @@ impl MeasuredLatencies {
 /// Returns a storage node's address, with the role and id that its certificate must show.
 #[must_use]
 pub fn destination(address: NodeAddress) -> Destination {
-    Destination { address: address.address, role: Role::Storage, node: Some(address.node) }
+    Destination::storage(address.node, address.address)
 }

@@ -1,7 +1,7 @@
 //! Asks the user before a command destroys data.
 
 use crate::view::output::note;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_transport::world::World;
 use std::io::{self, IsTerminal, Write};
 
@@ -16,20 +16,15 @@ pub fn check_can_ask() -> Result<(), Failure> {
         return Ok(());
     }
 
-    Err(Failure::new(
-        FailureKind::Usage,
-        "cannot ask for confirmation: standard input is not a terminal",
-    )
-    .hint("use --yes to continue without confirmation"))
+    Err(Failure::usage("cannot ask for confirmation: standard input is not a terminal")
+        .hint("use --yes to continue without confirmation"))
 }
 
 /// Asks the user a yes-or-no question on the terminal, without blocking other tasks.
 pub async fn confirmed(world: &World, question: String) -> Result<bool, Failure> {
     let ask = move || ask(&question, |answer| io::stdin().read_line(answer));
     let answer = world.scope.blocking(ask).await.map_err(|_| Failure::interrupted())?;
-    answer.map_err(|cause| {
-        Failure::new(FailureKind::Usage, format_args!("cannot read the answer: {cause}"))
-    })
+    answer.map_err(|cause| Failure::usage(format_args!("cannot read the answer: {cause}")))
 }
 
 /// Asks about `shown`, and asks again while the command would then affect something else.

@@ -1,5 +1,6 @@
 //! Finds the cluster that a command should use, and creates a client for it.
 
+use super::runtime::run_with_client;
 use crate::command::machine_options::MachineArgs;
 use crate::command::own_client_file;
 use crate::view::output::note;
@@ -147,6 +148,14 @@ impl ClusterArgs {
     /// The cluster file cannot be found or read, or the client certificate cannot be used.
     pub fn client(&self, world: &World) -> Result<Client, Failure> {
         open(world, &self.path()?, self.settings())
+    }
+
+    /// Connects to the cluster and runs a command on it, with [`run_with_client`].
+    pub fn run<T>(
+        &self,
+        command: impl AsyncFnOnce(&World, &Client) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        run_with_client(|world| self.client(world), command)
     }
 
     /// Creates a client for commands that only show the state of the cluster.

@@ -6,7 +6,7 @@
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::operation::PlannedChange;
 use dfs_client::{Deletion, World};
 
@@ -37,11 +37,9 @@ impl DeletionArgs {
             failure
                 .hint("nothing was changed; use --yes only if you no longer need the listed data")
         })?;
-        if confirmed(world, "permanently delete this data? [y/N] ".to_owned()).await? {
-            Ok(())
-        } else {
-            Err(Failure::new(FailureKind::Other, "nothing was changed"))
-        }
+        confirmed(world, "permanently delete this data? [y/N] ".to_owned())
+            .await?
+            .ok_or_else(|| Failure::other("nothing was changed"))
     }
 }
 

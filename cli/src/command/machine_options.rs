@@ -41,7 +41,7 @@ impl MachineArgs {
             Err(_) => "you have no client file for any cluster",
         };
 
-        Some(Failure::new(FailureKind::NotFound, message).hint(advice!(
+        Some(Failure::not_found(message).hint(advice!(
             "run {} (or `invite user NAME`) where {} was run, then {} here; or pass a client file \
              with --cluster",
             "invite admin NAME",

@@ -7,7 +7,7 @@ use crate::view::output::note;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use dfs_client::Client;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::mount_point::MountPoint;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_core::types::name::FileName;
@@ -64,7 +64,7 @@ pub fn check_outside_mounts(path: &RemotePath) -> Result<(), Failure> {
         "{} is a mount point; use the path within the cluster, without a leading slash",
         mount.path().display()
     );
-    Err(Failure::new(FailureKind::Usage, message))
+    Err(Failure::usage(message))
 }
 
 impl ClusterArgs {
@@ -79,11 +79,8 @@ impl ClusterArgs {
         let mut clusters = paths.into_iter().map(|path| path.cluster.as_ref());
         let first = clusters.next().flatten();
         if clusters.any(|cluster| cluster != first) {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                "this command works on one cluster at a time",
-            )
-            .hint("prefix every name with the same CLUSTER:, or use --cluster"));
+            return Err(Failure::usage("this command works on one cluster at a time")
+                .hint("prefix every name with the same CLUSTER:, or use --cluster"));
         }
 
         match first {
@@ -96,6 +93,7 @@ impl ClusterArgs {
 #[cfg(test)]
 pub mod tests {
     use super::*;
+    use dfs_client::failure::FailureKind;
 
     /// Parses an argument of a user whose only cluster is `prod`.
     pub fn path(text: &str) -> RemotePath {

@@ -3,7 +3,7 @@
 use crate::view::output::note;
 use dfs_client::Client;
 use dfs_client::PROGRAM;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_machine::interrupt::Interrupt;
 use dfs_transport::world::World;
 use futures_util::future::LocalBoxFuture;
@@ -39,9 +39,7 @@ fn block_on_boxed<T>(threads: usize, work: Work<'_, T>) -> Result<T, Failure> {
         .enable_all()
         .max_blocking_threads(threads)
         .build()
-        .map_err(|cause| {
-            Failure::new(FailureKind::Other, format_args!("cannot start a runtime: {cause}"))
-        })?;
+        .map_err(|cause| Failure::other(format_args!("cannot start a runtime: {cause}")))?;
 
     let outcome = runtime.block_on(work);
     runtime.shutdown_background();
@@ -66,7 +64,7 @@ fn run_boxed<T>(command: Command<'_, T>) -> Result<T, Failure> {
         let outcome = tokio::select! {
             biased;
             outcome = scope.enter(command(world)) => outcome,
-            failure = scope.failed() => Err(Failure::new(FailureKind::Other, failure)),
+            failure = scope.failed() => Err(Failure::other(failure)),
         };
 
         scope.kill();

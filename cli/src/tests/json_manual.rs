@@ -3,6 +3,7 @@
 
 mod tables;
 
+use crate::sample::{directory_info, file_info};
 use crate::verb::command_line::CommandLine;
 use crate::verb::file::class::DirectoryClassReport;
 use crate::verb::file::sync::report::{SyncChangeReport, SyncTotalsReport};
@@ -24,7 +25,6 @@ use dfs_client::report::{
     DifferenceReport, ErasureReport, MirrorReport, MirrorVerifyReport, PreparationReport,
     RollbackReport, ScansReport, SnapshotRootReport,
 };
-use dfs_client::sample::{directory_info, file_info};
 use dfs_core::types::time::{FileTime, WallTime};
 use dfs_core::wire::metadata::{FileInfo, ListEntry};
 use dfs_lab::bench::compare::ComparisonReport;

@@ -10,7 +10,7 @@ use crate::view::output::print_bytes;
 use clap::{Args, CommandFactory};
 use clap_complete::env::{CompleteEnv, Shells};
 use dfs_client::PROGRAM;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -58,7 +58,7 @@ pub fn answer_shell() -> Result<bool, Failure> {
             .var(VARIABLE);
     let outcome =
         completion.try_complete(std::env::args_os(), std::env::current_dir().ok().as_deref());
-    outcome.map_err(|_| Failure::new(FailureKind::Usage, ""))
+    outcome.map_err(|_| Failure::usage(""))
 }
 
 /// Returns our completion script for `shell`, or else the one from `clap_complete`.

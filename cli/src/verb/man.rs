@@ -66,12 +66,10 @@ fn add_pages(command: &Command, pages: &mut Vec<ManualPage>) -> io::Result<()> {
 }
 
 fn write(directory: &Path, pages: &[ManualPage]) -> Result<(), Failure> {
-    fs::create_dir_all(directory)
-        .map_err(|cause| Failure::local_file("create directory", directory, &cause))?;
+    fs::create_dir_all(directory).map_err(Failure::cannot("create directory", directory))?;
     for page in pages {
         let path = directory.join(&page.file);
-        fs::write(&path, &page.text)
-            .map_err(|cause| Failure::local_file("write", &path, &cause))?;
+        fs::write(&path, &page.text).map_err(Failure::cannot("write", &path))?;
     }
     Ok(())
 }

@@ -18,8 +18,8 @@ pub fn indented(report: &impl Serialize) -> String {
 #[cfg(test)]
 pub mod tests {
     use super::*;
+    use crate::sample::*;
     use dfs_client::report::chunk_count;
-    use dfs_client::sample::*;
 
     use dfs_core::wire::metadata::FileInfo;
     use serde_json::Value;

@@ -75,8 +75,8 @@ pub fn table(leaderless: &Leaderless) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sample::{no_report, report};
     use crate::view::json::tests::value;
-    use dfs_client::sample::{no_report, report};
     use dfs_core::types::id::{ClusterId, NodeId};
     use dfs_core::types::time::ClusterTime;
     use dfs_core::wire::NodeAddress;

@@ -39,8 +39,8 @@ pub fn processes(nodes: &[NodeReport]) -> ProcessesReport {
 #[cfg(test)]
 pub mod tests {
     use super::*;
+    use crate::sample::{no_report, report};
     use crate::view::json::tests::value;
-    use dfs_client::sample::{no_report, report};
 
     /// The table shows why an actor restarted, and shows `no response` for an unreachable node.
     #[test]

@@ -145,7 +145,7 @@ mod tests {
         };
 
         assert_eq!(closed().conclude(Ok(())), Ok(()));
-        let failed = Failure::new(FailureKind::Integrity, "1 of 2 files were not downloaded");
+        let failed = Failure::integrity("1 of 2 files were not downloaded");
         assert_eq!(closed().conclude(Err(failed.clone())), Err(failed));
 
         // Any other write error, such as a full disk, does fail the command.

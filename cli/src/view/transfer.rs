@@ -408,7 +408,7 @@ mod tests {
         // An error that stops the whole transfer takes precedence over the failures of single
         // files.
         let stopped = totals(&[FailureKind::Integrity])
-            .conclude(&progress, Some(Failure::new(FailureKind::Unavailable, "gone")));
+            .conclude(&progress, Some(Failure::unavailable("gone")));
         assert_eq!(stopped.unwrap_err().kind, FailureKind::Unavailable);
 
         assert!(
@@ -450,7 +450,7 @@ mod tests {
         let uploaded = printed(&Ok(Transferred { resumed_bytes: 1, ..Outcome::Copied.into() }));
         assert!(uploaded["outcome"] == "uploaded" && uploaded["error"].is_null(), "{uploaded}");
 
-        let failed = printed(&Err(Failure::new(FailureKind::NotFound, "none")));
+        let failed = printed(&Err(Failure::not_found("none")));
         assert!(failed["outcome"] == "failed" && failed["error"] == "none", "{failed}");
     }
 }

@@ -36,7 +36,7 @@ pub struct Grants<'c>(pub(crate) &'c ClientContext);
 impl Users<'_> {
     /// Returns the name and the groups of this client.
     pub async fn who_am_i(self) -> Result<CallerInfo, ClientError> {
-        self.0.leader.ask(&WhoAmI {}, Subject::Cluster).await
+        self.0.ask_cluster(&WhoAmI {}).await
     }
 
     /// Adds a user with all rights on the directory `home`, which is created if necessary.
@@ -74,7 +74,7 @@ impl Users<'_> {
     /// # Errors
     /// The user was never added.
     pub async fn change(self, change: &ChangeUser) -> Result<UserSettings, ClientError> {
-        Ok(self.0.ask_once(change, Subject::Cluster).await?.after)
+        Ok(self.0.ask_cluster_once(change).await?.after)
     }
 
     /// Disables or enables a user.
@@ -91,7 +91,7 @@ impl Users<'_> {
     /// # Errors
     /// A client cannot remove its own user.
     pub async fn remove(self, name: &str) -> Result<(), ClientError> {
-        self.0.ask_once(&RemoveUser { name: name.to_owned() }, Subject::Cluster).await?;
+        self.0.ask_cluster_once(&RemoveUser { name: name.to_owned() }).await?;
         Grants(self.0).revoke_all(&Principal::User(name.to_owned())).await.map(drop)
     }
 
@@ -100,7 +100,7 @@ impl Users<'_> {
     /// # Errors
     /// The user was never added, or was removed.
     pub async fn show(self, name: &str) -> Result<UserInfo, ClientError> {
-        self.0.leader.ask(&ShowUser { name: name.to_owned() }, Subject::Cluster).await
+        self.0.ask_cluster(&ShowUser { name: name.to_owned() }).await
     }
 
     /// Returns all added users, sorted by name.
@@ -131,7 +131,7 @@ impl Users<'_> {
                 users: users.to_vec(),
                 is_member: change == MembershipChange::Add,
             };
-            changed_users.extend(self.0.ask_once(&request, Subject::Cluster).await?);
+            changed_users.extend(self.0.ask_cluster_once(&request).await?);
         }
 
         Ok(changed_users)

@@ -37,7 +37,7 @@ impl AccessKeys<'_> {
 
         let id = AccessKeyId::link(self.0.world.entropy.wide_number());
         let request = CreateAccessKey { id, user: None, imported: None, limits };
-        self.0.ask_once(&request, Subject::Cluster).await
+        self.0.ask_cluster_once(&request).await
     }
 
     /// Creates a key like [`AccessKeys::create`], with an expiry or a scope.
@@ -51,7 +51,7 @@ impl AccessKeys<'_> {
     ) -> Result<AccessKey, ClientError> {
         let id = AccessKeyId::from_random(self.0.world.entropy.wide_number());
         let request = CreateAccessKey { id, user: user.map(str::to_owned), imported: None, limits };
-        self.0.ask_once(&request, Subject::Cluster).await
+        self.0.ask_cluster_once(&request).await
     }
 
     /// Adds a key from another system. Needs an administrator.
@@ -70,7 +70,7 @@ impl AccessKeys<'_> {
             imported: Some(secret),
             limits: KeyLimits::default(),
         };
-        self.0.ask_once(&request, Subject::Cluster).await
+        self.0.ask_cluster_once(&request).await
     }
 
     /// Revokes a key. No request with it succeeds afterwards.
@@ -78,7 +78,7 @@ impl AccessKeys<'_> {
     /// # Errors
     /// There is no such key, or this client is neither its user nor an administrator.
     pub async fn revoke(self, id: &AccessKeyId) -> Result<AccessKeyInfo, ClientError> {
-        self.0.ask_once(&RevokeAccessKey { id: id.clone() }, Subject::Cluster).await
+        self.0.ask_cluster_once(&RevokeAccessKey { id: id.clone() }).await
     }
 
     /// Returns a user's keys, sorted by user and id.
@@ -99,7 +99,7 @@ impl AccessKeys<'_> {
     /// # Errors
     /// The key does not exist or has expired, or a recovery lost its secret.
     pub async fn fetch(self, key: &FetchAccessKey) -> Result<AccessKey, ClientError> {
-        self.0.leader.ask(key, Subject::Cluster).await
+        self.0.ask_cluster(key).await
     }
 
     /// Derives a temporary key from the access key for which this gateway's client acts.
@@ -107,7 +107,7 @@ impl AccessKeys<'_> {
     /// # Errors
     /// The limits are invalid, or that key is temporary or no longer valid.
     pub async fn assume_role(self, limits: &AssumeRole) -> Result<AccessKey, ClientError> {
-        self.0.leader.ask(limits, Subject::Cluster).await
+        self.0.ask_cluster(limits).await
     }
 
     /// Exchanges a provider's token for a temporary key. Needs a gateway's certificate.
@@ -118,14 +118,14 @@ impl AccessKeys<'_> {
         self,
         request: &AssumeWebIdentity,
     ) -> Result<AccessKey, ClientError> {
-        self.0.leader.ask(request, Subject::Cluster).await
+        self.0.ask_cluster(request).await
     }
 
     /// Returns the cluster secret, from which each key's secret is derived.
     ///
     /// Backups contain it only encrypted for the recovery key. Needs an administrator.
     pub async fn export_secret(self) -> Result<KeySecret, ClientError> {
-        self.0.leader.ask(&ExportKeySecret {}, Subject::Cluster).await
+        self.0.ask_cluster(&ExportKeySecret {}).await
     }
 
     /// Restores the cluster secret after a recovery. Needs an administrator.
@@ -134,6 +134,6 @@ impl AccessKeys<'_> {
     /// [`Refusal::NotFound`](dfs_core::model::refusal::Refusal::NotFound) if the keys were not made with
     /// this secret.
     pub async fn import_secret(self, secret: KeySecret) -> Result<(), ClientError> {
-        self.0.ask_once(&ImportKeySecret { secret }, Subject::Cluster).await
+        self.0.ask_cluster_once(&ImportKeySecret { secret }).await
     }
 }

@@ -84,7 +84,7 @@ impl Tree {
                 return Ok(totals);
             }
 
-            let applied = self.client.leader.ask(&request, Subject::Cluster).await?;
+            let applied = self.client.ask_cluster(&request).await?;
             let done_files = applied.files as usize;
             let has_advanced = done_files > 0 || applied.next_blob > request.first_blob;
             if !has_advanced || done_files > request.files.len() {

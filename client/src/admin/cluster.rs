@@ -26,7 +26,7 @@ pub use retirement::DrainProgress;
 pub use upgrade::UpgradeStatus;
 
 use crate::files::connection::ClientContext;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use dfs_core::limit::METADATA_ATTEMPT_MS;
 use dfs_core::model::ReceiptRecord;
 use dfs_core::model::refusal::Refusal;
@@ -143,7 +143,7 @@ impl Admin<'_> {
     ///
     /// Asks the leader, because a follower may not know the latest changes.
     pub async fn members(self) -> Result<Vec<NodeAddress>, ClientError> {
-        let page = self.0.leader.ask(&ListNodes { after: None }, Subject::Cluster).await?;
+        let page = self.0.ask_cluster(&ListNodes { after: None }).await?;
         let members: Vec<NodeAddress> = page.metadata.iter().map(|member| member.address).collect();
         self.0.leader.set_members(members.clone());
         Ok(members)
@@ -222,7 +222,7 @@ impl Admin<'_> {
         let mut after: Option<NodeId> = None;
 
         loop {
-            let page: NodePage = self.0.leader.ask(&ListNodes { after }, Subject::Cluster).await?;
+            let page: NodePage = self.0.ask_cluster(&ListNodes { after }).await?;
             nodes.metadata.extend(page.metadata);
             nodes.storage.extend(page.storage);
             nodes.gateways.extend(page.gateways);
@@ -243,24 +243,24 @@ impl Admin<'_> {
 
     /// Returns the addresses of the S3 gateways, with the running ones first. Any user can ask.
     pub async fn gateways(self) -> Result<Vec<SocketAddr>, ClientError> {
-        self.0.leader.ask(&ListGateways {}, Subject::Cluster).await
+        self.0.ask_cluster(&ListGateways {}).await
     }
 
     /// Returns the request counts of the gateways that have reported to this leader, by number.
     pub async fn gateway_requests(self) -> Result<Vec<(String, GatewayRequests)>, ClientError> {
-        self.0.leader.ask(&ListGatewayRequests {}, Subject::Cluster).await
+        self.0.ask_cluster(&ListGatewayRequests {}).await
     }
 
     /// Returns a summary of the cluster's state.
     ///
     /// Needs a metadata leader; [`Admin::who_leads`] works without one.
     pub async fn status(self) -> Result<ClusterSummary, ClientError> {
-        self.0.leader.ask(&ClusterStatus {}, Subject::Cluster).await
+        self.0.ask_cluster(&ClusterStatus {}).await
     }
 
     /// Returns a storage node's health changes, as recorded by the current metadata leader.
     pub async fn node_history(self, node: NodeId) -> Result<NodeHealthHistory, ClientError> {
-        self.0.leader.ask(&NodeHistory { node }, Subject::Cluster).await
+        self.0.ask_cluster(&NodeHistory { node }).await
     }
 
     /// Returns which requests the cluster can serve now. This is cheap enough for health checks.
@@ -268,7 +268,7 @@ impl Admin<'_> {
     /// # Errors
     /// No leader with a majority responds, or it does not accept this client.
     pub async fn service_level(self) -> Result<ServiceLevel, ClientError> {
-        match self.0.leader.ask(&ShowService {}, Subject::Cluster).await {
+        match self.0.ask_cluster(&ShowService {}).await {
             // A leader of release 0.4.0 can only prove that it has a majority.
             Err(ClientError::Refused(Refusal::UnknownMethod)) => {
                 self.settings().await.map(|_| ServiceLevel::Writes)
@@ -279,7 +279,7 @@ impl Admin<'_> {
 
     /// Returns the cluster-wide settings, such as the default number of replicas.
     pub async fn settings(self) -> Result<ClusterSettings, ClientError> {
-        self.0.leader.ask(&ShowSettings {}, Subject::Cluster).await
+        self.0.ask_cluster(&ShowSettings {}).await
     }
 
     /// Changes cluster settings atomically, and returns the new settings.
@@ -290,7 +290,7 @@ impl Admin<'_> {
         self,
         changes: Vec<SettingChange>,
     ) -> Result<ClusterSettings, ClientError> {
-        self.0.ask_once(&ChangeSettings { changes }, Subject::Cluster).await
+        self.0.ask_cluster_once(&ChangeSettings { changes }).await
     }
 
     /// Adds a running metadata node to the cluster. It gets a vote when it has caught up.
@@ -298,7 +298,7 @@ impl Admin<'_> {
     /// # Errors
     /// The node does not respond at this address, or belongs to another cluster.
     pub async fn add_metadata_node(self, node: NodeAddress) -> Result<(), ClientError> {
-        self.0.ask_once(&AddMetadataNode { node }, Subject::Cluster).await
+        self.0.ask_cluster_once(&AddMetadataNode { node }).await
     }
 
     /// Removes a metadata node from the cluster. Does nothing if the cluster has no such node.
@@ -306,7 +306,7 @@ impl Admin<'_> {
     /// # Errors
     /// The other metadata nodes have no majority without it.
     pub async fn remove_metadata_node(self, node: NodeId) -> Result<(), ClientError> {
-        self.0.ask_once(&RemoveMetadataNode { node }, Subject::Cluster).await
+        self.0.ask_cluster_once(&RemoveMetadataNode { node }).await
     }
 
     /// Returns the next part of a metadata backup.
@@ -321,7 +321,7 @@ impl Admin<'_> {
         self,
         position: Option<BackupPosition>,
     ) -> Result<BackupPage, ClientError> {
-        self.0.leader.ask(&ReadBackup { position }, Subject::Cluster).await
+        self.0.ask_cluster(&ReadBackup { position }).await
     }
 
     /// Returns the risks of [`Admin::discard_unknown_chunks`]. Changes nothing.
@@ -331,7 +331,7 @@ impl Admin<'_> {
     /// # Errors
     /// The leader is unavailable, or the caller is no administrator.
     pub async fn discard_risks(self, history: History) -> Result<DiscardRisks, ClientError> {
-        self.0.leader.ask(&DiscardUnknown { history, accepted: None }, Subject::Cluster).await
+        self.0.ask_cluster(&DiscardUnknown { history, accepted: None }).await
     }
 
     /// Discards the chunks of files that were lost in recoveries, and earlier histories' backups.
@@ -346,7 +346,7 @@ impl Admin<'_> {
         accepted: DiscardRisks,
     ) -> Result<(), ClientError> {
         let request = DiscardUnknown { history, accepted: Some(accepted) };
-        self.0.leader.ask(&request, Subject::Cluster).await.map(drop)
+        self.0.ask_cluster(&request).await.map(drop)
     }
 
     /// Changes the mode of a storage node.
@@ -356,7 +356,7 @@ impl Admin<'_> {
     /// # Errors
     /// The node does not exist, or too few nodes would be left for the default number of replicas.
     pub async fn set_node_mode(self, node: NodeId, mode: NodeMode) -> Result<(), ClientError> {
-        self.0.ask_once(&SetNodeMode { node, mode }, Subject::Cluster).await
+        self.0.ask_cluster_once(&SetNodeMode { node, mode }).await
     }
 
     /// Returns how much space erasure coding has saved and could still save.
@@ -365,8 +365,7 @@ impl Admin<'_> {
     pub async fn survey_coding(self) -> Result<CodingSurvey, ClientError> {
         let mut sum = CodingSurvey::default();
         loop {
-            let page =
-                self.0.leader.ask(&SurveyCoding { after: sum.next }, Subject::Cluster).await?;
+            let page = self.0.ask_cluster(&SurveyCoding { after: sum.next }).await?;
             sum = sum.with(page);
             if sum.next.is_none() {
                 return Ok(sum);
@@ -390,7 +389,7 @@ impl Admin<'_> {
         let mut after = None;
 
         loop {
-            let page = self.0.leader.ask(&CountCopies { without, after }, Subject::Cluster).await?;
+            let page = self.0.ask_cluster(&CountCopies { without, after }).await?;
             totals += page.totals;
             page.files.into_iter().for_each(&mut at_risk);
 
@@ -406,14 +405,14 @@ impl Admin<'_> {
     /// This is cheap, because repair has already found them. For a complete list, use
     /// [`Admin::count_copies`], which reads all metadata.
     pub async fn degraded_files(self) -> Result<DegradedFiles, ClientError> {
-        self.0.leader.ask(&ListDegradedFiles {}, Subject::Cluster).await
+        self.0.ask_cluster(&ListDegradedFiles {}).await
     }
 
     /// Returns the events with their numbers, oldest first, starting at number `first`.
     pub async fn events(self, mut first: u64) -> Result<Vec<(u64, Event)>, ClientError> {
         let mut events = Vec::new();
         loop {
-            let page = self.0.leader.ask(&ListEvents { first }, Subject::Cluster).await?;
+            let page = self.0.ask_cluster(&ListEvents { first }).await?;
             let Some((last, _)) = page.last() else { return Ok(events) };
             first = last.saturating_add(1);
             events.extend(page);
@@ -432,8 +431,7 @@ impl Admin<'_> {
         while let Some(before) = next
             && receipts.len() < limit
         {
-            let page =
-                self.0.leader.ask(&FindReceipts { filter, before }, Subject::Cluster).await?;
+            let page = self.0.ask_cluster(&FindReceipts { filter, before }).await?;
             receipts.extend(page.receipts);
             next = page.before;
         }
@@ -449,7 +447,7 @@ impl Admin<'_> {
     ) -> Result<Option<ChunkExplanation>, ClientError> {
         let mut worst = None;
         while let Some(range) = ranges.pop() {
-            let page = self.0.leader.ask(&range, Subject::Cluster).await?;
+            let page = self.0.ask_cluster(&range).await?;
             worst = worst.into_iter().chain(page.worst).min_by_key(ChunkExplanation::rank);
             // If the reply covered only a part of the range, queue the rest.
             ranges.extend(page.next.map(|first| ExplainChunks { first, ..range }));

@@ -3,7 +3,7 @@
 use crate::admin::cluster::Admin;
 use crate::admin::invitation::Invitation;
 use crate::files::connection::ClientContext;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{History, KeyId, NodeId, NodeName, Role};
 use dfs_core::types::time::{WallTime, whole_milliseconds};
@@ -43,7 +43,7 @@ impl Joining<'_> {
     ///
     /// Returns the host's storage nodes that are silent or refuse chunks.
     pub async fn report_host(&self, report: &ReportHost) -> Result<Vec<NodeId>, ClientError> {
-        self.0.leader.ask(report, Subject::Cluster).await
+        self.0.ask_cluster(report).await
     }
 
     /// Creates an invitation for `uses` joins within `validity`. Needs an administrator.
@@ -58,7 +58,7 @@ impl Joining<'_> {
     ) -> Result<Invitation, ClientError> {
         let key = OwnPrivateKey::generate(&self.0.world);
         let request = Invite { key: key.public(), role: role.clone(), uses, validity };
-        let certificate = self.0.leader.ask(&request, Subject::Cluster).await?;
+        let certificate = self.0.ask_cluster(&request).await?;
         let expires =
             Identity::from_parts(self.credentials().root(), certificate.clone(), key)?.expires();
 
@@ -88,12 +88,12 @@ impl Joining<'_> {
 
     /// Lists the invitations that have not expired.
     pub async fn invitations(&self) -> Result<Vec<InvitationInfo>, ClientError> {
-        self.0.leader.ask(&ListInvitations {}, Subject::Cluster).await
+        self.0.ask_cluster(&ListInvitations {}).await
     }
 
     /// Revokes an invitation. Returns false if it was revoked before.
     pub async fn revoke_invitation(&self, key: KeyId) -> Result<bool, ClientError> {
-        self.0.leader.ask(&RevokeInvitation { key }, Subject::Cluster).await
+        self.0.ask_cluster(&RevokeInvitation { key }).await
     }
 
     /// Requests certificates for the key of a user or host, and for the host's new nodes.
@@ -118,7 +118,7 @@ impl Joining<'_> {
             time: self.0.world.wall_clock.now(),
         };
 
-        let reply = self.0.leader.ask(&request, Subject::Cluster).await?;
+        let reply = self.0.ask_cluster(&request).await?;
         // Expect one certificate for each node, and one for `holder`.
         let is_complete = reply.certificates.len() == nodes.len() + 1;
         if is_complete {
@@ -135,7 +135,7 @@ impl Joining<'_> {
         &self,
         targets: Vec<(Role, SocketAddr)>,
     ) -> Result<ProbedPorts, ClientError> {
-        self.0.leader.ask(&ProbePorts { targets }, Subject::Cluster).await
+        self.0.ask_cluster(&ProbePorts { targets }).await
     }
 
     /// Renews the certificate of this client now.
@@ -167,7 +167,7 @@ impl Joining<'_> {
         let mut holders: Vec<(KeyId, KeyHolder)> = Vec::new();
         loop {
             let after = holders.last().map(|(key, _)| *key);
-            let page = self.0.leader.ask(&ListHolders { after }, Subject::Cluster).await?;
+            let page = self.0.ask_cluster(&ListHolders { after }).await?;
             // Stop at a page that is empty or makes no progress.
             if page.last().is_none_or(|(key, _)| Some(*key) <= after) {
                 return Ok(holders);
@@ -178,12 +178,12 @@ impl Joining<'_> {
 
     /// Removes a host whose nodes were removed, and revokes all its keys.
     pub async fn remove_host(&self, name: &str) -> Result<(), ClientError> {
-        self.0.ask_once(&RemoveHost { name: name.to_owned() }, Subject::Cluster).await
+        self.0.ask_cluster_once(&RemoveHost { name: name.to_owned() }).await
     }
 
     /// Lists the issuers that are not revoked. The cluster signs with the last one.
     pub async fn issuers(&self) -> Result<Vec<IssuerInfo>, ClientError> {
-        self.0.leader.ask(&ListIssuers {}, Subject::Cluster).await
+        self.0.ask_cluster(&ListIssuers {}).await
     }
 
     /// Returns the id of the metadata's history, which changes with each recovery.
@@ -201,7 +201,7 @@ impl Joining<'_> {
 
     /// Makes the cluster sign with a new issuer. The certificates of the earlier ones stay valid.
     pub async fn set_issuer(&self, issuer: &SetIssuer) -> Result<(), ClientError> {
-        self.0.ask_once(issuer, Subject::Cluster).await
+        self.0.ask_cluster_once(issuer).await
     }
 
     /// Makes the cluster sign with a new issuer, and revokes the earlier issuers.
@@ -238,7 +238,7 @@ impl Joining<'_> {
             sleep(ROTATION_POLL).await;
         }
 
-        self.0.leader.ask(&RevokeIssuers { before: issuer.id }, Subject::Cluster).await?;
+        self.0.ask_cluster(&RevokeIssuers { before: issuer.id }).await?;
         Ok(Vec::new())
     }
 }

@@ -52,7 +52,7 @@ impl ReferenceListing {
         {
             let request =
                 ListReferences { kind, names: self.names.clone(), after: self.after.clone() };
-            let mut page = match self.tree.client.leader.ask(&request, Subject::Cluster).await {
+            let mut page = match self.tree.client.ask_cluster(&request).await {
                 Err(ClientError::Refused(Refusal::AccessDenied { .. })) => {
                     self.kinds.clear();
                     break;
@@ -183,7 +183,7 @@ impl Tree {
         let mut request = ListKeptBlobs { reference: item.reference.id, after: None };
         let mut blobs = Vec::new();
         loop {
-            let page = match self.client.leader.ask(&request, Subject::Cluster).await {
+            let page = match self.client.ask_cluster(&request).await {
                 Err(ClientError::Refused(Refusal::NotFound)) => return Ok(None),
                 page => page?,
             };
@@ -207,7 +207,7 @@ impl Tree {
         blob: BlobNumber,
         first: GroupIndex,
     ) -> Result<GroupPage, ClientError> {
-        self.client.leader.ask(&LocateOpenBlob { blob, first }, Subject::Cluster).await
+        self.client.ask_cluster(&LocateOpenBlob { blob, first }).await
     }
 
     /// Resets everything below a directory to its inherited replica count.

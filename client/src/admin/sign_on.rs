@@ -1,7 +1,7 @@
 //! The operations on identity providers, passwords, and sessions of the console.
 
 use crate::files::connection::ClientContext;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use dfs_core::types::checksum::Digest;
 use dfs_core::wire::metadata::{
     Authorization, BindUser, ExternalIdentity, FindAuthorization, ListConsoleProviders,
@@ -23,7 +23,7 @@ impl SignOn<'_> {
     /// # Errors
     /// The settings are invalid, or the leader cannot fetch the provider's keys.
     pub async fn set_provider(self, settings: Provider) -> Result<bool, ClientError> {
-        self.0.ask_once(&SetProvider { settings: Box::new(settings) }, Subject::Cluster).await
+        self.0.ask_cluster_once(&SetProvider { settings: Box::new(settings) }).await
     }
 
     /// Removes a provider. Its temporary keys stop working, and its users lose its groups.
@@ -31,12 +31,12 @@ impl SignOn<'_> {
     /// # Errors
     /// No provider has this issuer.
     pub async fn remove_provider(self, issuer: &str) -> Result<(), ClientError> {
-        self.0.ask_once(&RemoveProvider { issuer: issuer.to_owned() }, Subject::Cluster).await
+        self.0.ask_cluster_once(&RemoveProvider { issuer: issuer.to_owned() }).await
     }
 
     /// Returns all providers, sorted by issuer.
     pub async fn providers(self) -> Result<Vec<Provider>, ClientError> {
-        self.0.leader.ask(&ListProviders {}, Subject::Cluster).await
+        self.0.ask_cluster(&ListProviders {}).await
     }
 
     /// Binds a user to a person at a provider. With `None`, makes it a local user.
@@ -48,7 +48,7 @@ impl SignOn<'_> {
         user: &str,
         identity: Option<ExternalIdentity>,
     ) -> Result<(), ClientError> {
-        self.0.ask_once(&BindUser { user: user.to_owned(), identity }, Subject::Cluster).await
+        self.0.ask_cluster_once(&BindUser { user: user.to_owned(), identity }).await
     }
 
     /// Gives a user a new random password for the console, and ends the user's sessions.
@@ -78,12 +78,12 @@ impl SignOn<'_> {
     }
 
     async fn set_password(self, user: &str, hash: Option<Digest>) -> Result<(), ClientError> {
-        self.0.ask_once(&SetPassword { user: user.to_owned(), hash }, Subject::Cluster).await
+        self.0.ask_cluster_once(&SetPassword { user: user.to_owned(), hash }).await
     }
 
     /// Returns the issuers of the providers that the console offers.
     pub async fn console_providers(self) -> Result<Vec<String>, ClientError> {
-        self.0.leader.ask(&ListConsoleProviders {}, Subject::Cluster).await
+        self.0.ask_cluster(&ListConsoleProviders {}).await
     }
 
     /// Returns where a browser signs in at a provider.
@@ -91,7 +91,7 @@ impl SignOn<'_> {
     /// # Errors
     /// The console does not offer this provider, or the leader cannot reach it.
     pub async fn authorization(self, issuer: &str) -> Result<Authorization, ClientError> {
-        self.0.leader.ask(&FindAuthorization { issuer: issuer.to_owned() }, Subject::Cluster).await
+        self.0.ask_cluster(&FindAuthorization { issuer: issuer.to_owned() }).await
     }
 
     /// Opens a session of the console, and returns its certificate and key.
@@ -100,13 +100,12 @@ impl SignOn<'_> {
     /// The proof is wrong, the user is disabled, or the cluster signs no certificates.
     pub async fn sign_in(self, proof: SignInProof) -> Result<Identity, ClientError> {
         let key = OwnPrivateKey::generate(&self.0.world);
-        let chain =
-            self.0.leader.ask(&SignIn { proof, key: key.public() }, Subject::Cluster).await?;
+        let chain = self.0.ask_cluster(&SignIn { proof, key: key.public() }).await?;
         Ok(Identity::from_parts(self.0.endpoint.credentials().root(), chain, key)?)
     }
 
     /// Ends the session to which this client's certificate belongs.
     pub async fn sign_out(self) -> Result<(), ClientError> {
-        self.0.leader.ask(&SignOut {}, Subject::Cluster).await
+        self.0.ask_cluster(&SignOut {}).await
     }
 }

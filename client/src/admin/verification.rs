@@ -74,7 +74,7 @@ impl Client {
             }
             Err(error @ ClientError::NotFound { .. }) => {
                 let has_references = run.check_references(references).await?;
-                if has_references { Ok(()) } else { Err(error) }
+                has_references.ok_or(error)
             }
             Err(error) => Err(error),
         }

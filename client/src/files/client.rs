@@ -212,7 +212,7 @@ impl Client {
     /// # Errors
     /// The leader does not respond, or runs a release without this request.
     pub async fn report_overload(&self, report: &ReportOverload) -> Result<(), ClientError> {
-        self.context.leader.ask(report, Subject::Cluster).await
+        self.context.ask_cluster(report).await
     }
 
     /// Tells the leader how many requests this gateway has served.
@@ -220,7 +220,7 @@ impl Client {
     /// # Errors
     /// The leader does not respond.
     pub async fn report_requests(&self, counts: &GatewayRequests) -> Result<(), ClientError> {
-        self.context.leader.ask(counts, Subject::Cluster).await
+        self.context.ask_cluster(counts).await
     }
 
     /// Returns the operations on names: listing, renaming, copying, deleting and restoring.

@@ -196,4 +196,23 @@ impl ClientContext {
         // `of` attaches the idempotency key to the request.
         self.leader.ask_change(&self.new_request_key().await?.of(request.clone()), subject).await
     }
+
+    /// Like [`LeaderClient::ask`], for a request about the whole cluster.
+    pub(crate) fn ask_cluster<'a, R: Request>(
+        &'a self,
+        request: &R,
+    ) -> impl Future<Output = Result<R::Reply, ClientError>> + use<'a, R> {
+        self.leader.ask(request, Subject::Cluster)
+    }
+
+    /// Like [`Self::ask_once`], for a request about the whole cluster.
+    pub(crate) async fn ask_cluster_once<R: Clone>(
+        &self,
+        request: &R,
+    ) -> Result<<Once<R> as Request>::Reply, ClientError>
+    where
+        Once<R>: Request,
+    {
+        self.ask_once(request, Subject::Cluster).await
+    }
 }

@@ -39,7 +39,7 @@ impl Objects<'_> {
     ///
     /// Returns `None` if the leader runs release 0.4.0.
     pub async fn public_rights(self, key: ObjectKey) -> Result<Option<PublicRights>, ClientError> {
-        match self.0.leader.ask(&ShowPublicRights(key), Subject::Cluster).await {
+        match self.0.ask_cluster(&ShowPublicRights(key)).await {
             Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(None),
             result => result.map(Some),
         }
@@ -178,7 +178,7 @@ impl Objects<'_> {
     /// # Errors
     /// This client is not a gateway's.
     pub async fn multipart_mac(self, id: MultipartId) -> Result<Option<u64>, ClientError> {
-        match self.0.leader.ask(&SignMultipart(id), Subject::Cluster).await {
+        match self.0.ask_cluster(&SignMultipart(id)).await {
             Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(None),
             mac => mac.map(Some),
         }

@@ -58,12 +58,12 @@ impl Sessions<'_> {
     /// # Errors
     /// The session belongs to another user, and this client is not an administrator.
     pub async fn end(self, session: SessionId) -> Result<(), ClientError> {
-        self.0.leader.ask(&EndSession { session }, Subject::Cluster).await
+        self.0.ask_cluster(&EndSession { session }).await
     }
 
     /// Returns another session's lock that conflicts with the requested lock, if there is one.
     pub async fn find_conflict(self, request: &FindConflict) -> Result<Option<Lock>, ClientError> {
-        self.0.leader.ask(request, Subject::Cluster).await
+        self.0.ask_cluster(request).await
     }
 
     /// Returns the files among `inodes` that no longer have a name.
@@ -72,12 +72,7 @@ impl Sessions<'_> {
     pub async fn find_unlinked(self, inodes: &[InodeId]) -> Result<Vec<InodeId>, ClientError> {
         let mut unlinked = Vec::new();
         for inodes in inodes.chunks(CHECKED_INODES_MAX) {
-            unlinked.extend(
-                self.0
-                    .leader
-                    .ask(&FindUnlinked { inodes: inodes.to_vec() }, Subject::Cluster)
-                    .await?,
-            );
+            unlinked.extend(self.0.ask_cluster(&FindUnlinked { inodes: inodes.to_vec() }).await?);
         }
         Ok(unlinked)
     }
@@ -87,7 +82,7 @@ impl Sessions<'_> {
         let mut unchanged = Vec::new();
         for revisions in revisions.chunks(CHECKED_INODES_MAX) {
             let request = FindUnchanged { revisions: revisions.to_vec() };
-            unchanged.extend(self.0.leader.ask(&request, Subject::Cluster).await?);
+            unchanged.extend(self.0.ask_cluster(&request).await?);
         }
         Ok(unchanged)
     }
@@ -102,7 +97,7 @@ impl Sessions<'_> {
     ) -> Result<bool, ClientError> {
         let label = label[..label.floor_char_boundary(SESSION_LABEL_BYTES_MAX)].to_owned();
         inodes.truncate(CHECKED_INODES_MAX);
-        self.0.leader.ask(&ReportWrites { label, inodes }, Subject::Cluster).await
+        self.0.ask_cluster(&ReportWrites { label, inodes }).await
     }
 
     /// Returns all sessions, sorted by id.
@@ -110,7 +105,7 @@ impl Sessions<'_> {
         let mut sessions: Vec<SessionInfo> = Vec::new();
         loop {
             let request = ListSessions { after: sessions.last().map(|last| last.id) };
-            match self.0.leader.ask(&request, Subject::Cluster).await? {
+            match self.0.ask_cluster(&request).await? {
                 page if page.is_empty() => return Ok(sessions),
                 page => sessions.extend(page),
             }
@@ -122,7 +117,7 @@ impl Sessions<'_> {
         let mut delegations: Vec<DelegationInfo> = Vec::new();
         loop {
             let request = ListDelegations { after: delegations.last().map(|last| last.id) };
-            match self.0.leader.ask(&request, Subject::Cluster).await? {
+            match self.0.ask_cluster(&request).await? {
                 page if page.is_empty() => return Ok(delegations),
                 page => delegations.extend(page),
             }
@@ -134,7 +129,7 @@ impl Sessions<'_> {
         let mut claims: Vec<ClaimInfo> = Vec::new();
         loop {
             let request = ListClaims { session, after: claims.last().map(|last| last.inode) };
-            match self.0.leader.ask(&request, Subject::Cluster).await? {
+            match self.0.ask_cluster(&request).await? {
                 page if page.is_empty() => return Ok(claims),
                 page => claims.extend(page),
             }
@@ -156,9 +151,7 @@ impl Session {
         let failures =
             client.sessions.failures(self.id).ok_or(ClientError::Refused(Refusal::SessionEnded))?;
         let sent_at = client.world.wall_clock.since_boot();
-        let lease = client
-            .in_session(Some(self.id), || client.leader.ask(&request, Subject::Cluster))
-            .await?;
+        let lease = client.in_session(Some(self.id), || client.ask_cluster(&request)).await?;
 
         client.sessions.with(self.id, |state| {
             // The leader's clock may run a tenth faster.
@@ -224,10 +217,8 @@ impl Session {
 
         let _slot = self.slots[SetClaim::slot(inode)].lock().await;
         let request = self.next_request(inode, locks)?;
-        let outcome = self
-            .client
-            .in_session(Some(self.id), || self.client.leader.ask(&request, Subject::Cluster))
-            .await?;
+        let outcome =
+            self.client.in_session(Some(self.id), || self.client.ask_cluster(&request)).await?;
 
         self.client.sessions.with(self.id, |state| state.unused_claims.remove(&inode));
         Ok(outcome)
@@ -244,9 +235,7 @@ impl Session {
 
         let _slot = self.slots[SetClaim::slot(inode)].lock().await;
         let request = CacheClaim { claim: self.next_request(inode, Some(locks))?, holder };
-        self.client
-            .in_session(Some(self.id), || self.client.leader.ask(&request, Subject::Cluster))
-            .await
+        self.client.in_session(Some(self.id), || self.client.ask_cluster(&request)).await
     }
 
     /// Numbers a request, so that the leader can ignore an older one that arrives late.

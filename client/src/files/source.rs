@@ -237,7 +237,7 @@ impl FileSource {
             }
         };
 
-        if is_unchanged { Ok(()) } else { Err(self.changed_error()) }
+        is_unchanged.ok_or_else(|| self.changed_error())
     }
 }
 

@@ -146,7 +146,7 @@ impl Tree {
         &self,
         request: &ListUploads,
     ) -> Result<UploadList, ClientError> {
-        self.client.leader.ask(request, Subject::Cluster).await
+        self.client.ask_cluster(request).await
     }
 
     /// Returns one page of the trash: the files, versions and directories that can be restored.
@@ -154,7 +154,7 @@ impl Tree {
         &self,
         request: &ListDeleted,
     ) -> Result<DeletedPage, ClientError> {
-        self.client.leader.ask(request, Subject::Cluster).await
+        self.client.ask_cluster(request).await
     }
 
     /// Removes up to [`DELETED_FILES_MAX`](dfs_core::limit::DELETED_FILES_MAX) file names.

@@ -88,6 +88,46 @@ impl Failure {
         Failure { kind, message: one_line(first), hint }
     }
 
+    /// Creates a failure of the kind [`FailureKind::Other`].
+    pub fn other(message: impl Display) -> Failure {
+        Failure::new(FailureKind::Other, message)
+    }
+
+    /// Creates a failure of the kind [`FailureKind::Usage`].
+    pub fn usage(message: impl Display) -> Failure {
+        Failure::new(FailureKind::Usage, message)
+    }
+
+    /// Creates a failure of the kind [`FailureKind::NotFound`].
+    pub fn not_found(message: impl Display) -> Failure {
+        Failure::new(FailureKind::NotFound, message)
+    }
+
+    /// Creates a failure of the kind [`FailureKind::AlreadyExists`].
+    pub fn already_exists(message: impl Display) -> Failure {
+        Failure::new(FailureKind::AlreadyExists, message)
+    }
+
+    /// Creates a failure of the kind [`FailureKind::Unavailable`].
+    pub fn unavailable(message: impl Display) -> Failure {
+        Failure::new(FailureKind::Unavailable, message)
+    }
+
+    /// Creates a failure of the kind [`FailureKind::Refused`].
+    pub fn refused(message: impl Display) -> Failure {
+        Failure::new(FailureKind::Refused, message)
+    }
+
+    /// Creates a failure of the kind [`FailureKind::Integrity`].
+    pub fn integrity(message: impl Display) -> Failure {
+        Failure::new(FailureKind::Integrity, message)
+    }
+
+    /// Creates a failure of the kind [`FailureKind::LocalFile`].
+    pub fn local(message: impl Display) -> Failure {
+        Failure::new(FailureKind::LocalFile, message)
+    }
+
     /// Sets the advice that is printed below the error message. Several lines are joined, as text.
     #[must_use]
     pub fn hint(self, hint: impl Into<Advice>) -> Failure {
@@ -114,10 +154,12 @@ impl Failure {
 
     /// A failure to use a local file or directory. `action` is a verb, such as `read`.
     pub fn local_file(action: &str, path: &Path, cause: &io::Error) -> Failure {
-        Failure::new(
-            FailureKind::LocalFile,
-            format_args!("cannot {action} {}: {}", NameBytes::from(path), plain(cause)),
-        )
+        Failure::local(format_args!("cannot {action} {}: {}", NameBytes::from(path), plain(cause)))
+    }
+
+    /// [`Failure::local_file`] as an argument for `map_err`.
+    pub fn cannot(action: &str, path: &Path) -> impl FnOnce(io::Error) -> Failure {
+        move |cause| Failure::local_file(action, path, &cause)
     }
 
     /// A failure to write to standard output.
@@ -128,10 +170,7 @@ impl Failure {
         if cause.kind() == io::ErrorKind::BrokenPipe {
             return Failure { kind: FailureKind::OutputClosed, message: String::new(), hint: None };
         }
-        Failure::new(
-            FailureKind::LocalFile,
-            format_args!("cannot write to standard output: {}", plain(cause)),
-        )
+        Failure::local(format_args!("cannot write to standard output: {}", plain(cause)))
     }
 }
 
@@ -184,7 +223,7 @@ pub fn check_complete(
         let message = format!("{summary}; {failed} could not be {change}");
         let hint = first_error.and_then(|error| Failure::from(*error).hint);
         let hint = hint.unwrap_or_else(|| "the lines above give the reasons".into());
-        return Err(Failure::new(FailureKind::Other, message).hint(hint));
+        return Err(Failure::other(message).hint(hint));
     }
 
     Ok(())
@@ -197,14 +236,14 @@ mod tests {
     #[test]
     fn a_failure_is_two_lines_at_most() {
         // Advice of several lines is joined into one line.
-        let failure = Failure::new(FailureKind::NotFound, "no such file: a").hint("look\nhere");
+        let failure = Failure::not_found("no such file: a").hint("look\nhere");
         assert_eq!(
             (failure.message.as_str(), failure.hint),
             ("no such file: a", Some("look; here".into()))
         );
 
         // Extra lines of a message become the advice.
-        let failure = Failure::new(FailureKind::NotFound, "no such file: a\n see `list`\n  or ask");
+        let failure = Failure::not_found("no such file: a\n see `list`\n  or ask");
         assert_eq!(
             (failure.message.as_str(), failure.hint),
             ("no such file: a", Some("see `list`; or ask".into()))

@@ -1,7 +1,7 @@
 //! Checks whether an existing directory is safe as a new user's home.
 
 use crate::files::client::Client;
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use dfs_core::advice;
 use dfs_core::types::name::FileName;
 use dfs_core::types::shell_command::ShellCommand;
@@ -36,8 +36,7 @@ pub async fn check_default_home(
         return Ok(());
     };
 
-    let failure =
-        Failure::new(FailureKind::AlreadyExists, format_args!("{home} exists and {exposure}"));
+    let failure = Failure::already_exists(format_args!("{home} exists and {exposure}"));
     let accept = ShellCommand::dfs("users add").option("--home", home);
     Err(failure.hint(advice!("move it aside, or accept it with {}", accept)))
 }

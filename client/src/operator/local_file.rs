@@ -1,6 +1,6 @@
 //! Local files: atomic replacement, locks, and opening files that other programs may replace.
 
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use dfs_core::types::time::FileTime;
 use dfs_transport::world::World;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT, utimensat};
@@ -126,7 +126,7 @@ pub fn open_stream(path: &Path) -> io::Result<File> {
 /// Returns true if a path leads to this process's standard output.
 pub fn is_stdout(path: &Path) -> bool {
     let Ok(metadata) = path.metadata() else { return false };
-    let Ok(stdout) = rustix::fs::fstat(std::io::stdout()) else { return false };
+    let Ok(stdout) = rustix::fs::fstat(io::stdout()) else { return false };
     metadata.dev() == stdout.st_dev
         && metadata.ino() == stdout.st_ino
         && metadata.rdev() == stdout.st_rdev
@@ -190,7 +190,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
         std::fs::rename(&temporary, path)?;
         sync_directory(directory_of(path))
     };
-    write().map_err(|cause| Failure::local_file("write", path, &cause))
+    write().map_err(Failure::cannot("write", path))
 }
 
 /// Runs blocking work on another thread. Fails if the command is stopped first.
@@ -198,11 +198,7 @@ pub async fn blocking<T: Send + 'static>(
     world: &World,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
-    world
-        .scope
-        .blocking(work)
-        .await
-        .map_err(|_| Failure::new(FailureKind::Other, "the command was stopped"))
+    world.scope.blocking(work).await.map_err(|_| Failure::other("the command was stopped"))
 }
 
 /// Decodes a path from fstab(5) or the mount table.

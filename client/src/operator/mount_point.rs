@@ -316,11 +316,10 @@ impl MountPoint {
             .output();
         let output = output.map_err(|_| Errno::PERM)?;
 
-        if output.status.success() {
-            Ok(())
-        } else {
-            Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))
-        }
+        output
+            .status
+            .success()
+            .ok_or_else(|| io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))
     }
 
     /// Changes the options `ro` and `noexec`. Only root may do that.

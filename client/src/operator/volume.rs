@@ -1,6 +1,6 @@
 //! Refuses the changes to a Kubernetes volume's quota that the CSI controller would undo.
 
-use super::failure::{Failure, FailureKind};
+use super::failure::Failure;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
 use dfs_core::model::is_volume_attribute;
@@ -31,7 +31,7 @@ pub async fn check_quota_change(
         "{} is a Kubernetes volume, and the CSI controller would restore its quota of {recorded}",
         directory.name
     );
-    Err(Failure::new(FailureKind::Refused, message).hint(
+    Err(Failure::refused(message).hint(
         "a volume can only grow; if Kubernetes no longer uses it, move it out of the driver's \
          directory first",
     ))

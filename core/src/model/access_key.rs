@@ -5,6 +5,7 @@ use super::{KeyScope, SessionToken};
 use crate::limit::{ACCESS_KEY_ID_BYTES, ACCESS_SECRET_BYTES};
 use crate::types::time::{FileTime, WallTime};
 use data_encoding::HEXLOWER;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +18,7 @@ const LINK_PREFIX: &str = "LINK-";
 const GENERATED_SECRET_BYTES: usize = 20;
 
 /// The public name of an access key.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "String")]
 pub struct AccessKeyId(String);
 
@@ -138,12 +139,6 @@ impl FromStr for AccessSecret {
 
     fn from_str(text: &str) -> Result<AccessSecret, InvalidAccessKey> {
         text.to_owned().try_into()
-    }
-}
-
-impl fmt::Display for AccessKeyId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
     }
 }
 

@@ -3,9 +3,9 @@
 use super::FileTarget;
 use crate::types::id::{InodeId, SessionId};
 use crate::types::time::{FileTime, WallTime};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt::{self, Display, Formatter};
 
 /// The extended attribute that holds a program's capabilities. See capabilities(7).
 pub const CAPABILITY_ATTRIBUTE: &str = "security.capability";
@@ -72,8 +72,9 @@ pub enum FileType {
 }
 
 /// The lowest twelve bits of a mode: permissions, sticky, set-group-ID and set-user-ID.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, Display)]
 #[serde(from = "u32")]
+#[display("{:04o}", self.0)]
 pub struct FileMode(u32);
 
 impl From<u32> for FileMode {
@@ -117,12 +118,6 @@ impl FileMode {
 impl From<FileMode> for u32 {
     fn from(mode: FileMode) -> u32 {
         mode.0
-    }
-}
-
-impl Display for FileMode {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{:04o}", self.0)
     }
 }
 

@@ -10,7 +10,6 @@ use crate::types::name::{FileName, NameBytes};
 use crate::types::time::{FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 use strum::{Display, IntoStaticStr};
@@ -18,7 +17,9 @@ use strum::{Display, IntoStaticStr};
 /// The name of a bucket and of its directory.
 ///
 /// It follows Amazon S3's naming rules, so it can be part of a host name.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Display,
+)]
 #[serde(try_from = "String")]
 pub struct BucketName(String);
 
@@ -61,7 +62,7 @@ impl FromStr for BucketName {
 impl BucketName {
     /// Splits a full path into a bucket name and a key, if the path could name an object.
     #[must_use]
-    pub fn split(name: &crate::types::name::FileName) -> Option<(BucketName, &str)> {
+    pub fn split(name: &FileName) -> Option<(BucketName, &str)> {
         let (bucket, key) = str::from_utf8(name.as_bytes()).ok()?.split_once('/')?;
         Some((bucket.parse().ok()?, key))
     }
@@ -76,12 +77,6 @@ impl BucketName {
     #[must_use]
     pub fn directory(&self) -> FileName {
         FileName::new(self.as_str()).expect("a bucket name is a valid file name")
-    }
-}
-
-impl fmt::Display for BucketName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
     }
 }
 

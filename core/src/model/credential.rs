@@ -4,8 +4,8 @@
 
 use super::{AccessKeyId, KeyHolder, Principal, Rights, WithdrawalKind};
 use crate::types::id::{InodeId, KeyId, NodeId};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// Identifies a credential. Listings are sorted by this id.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,18 +32,13 @@ pub enum CredentialId {
 }
 
 /// A user's membership of a group.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[display("membership of {} in the group {}", self.user, self.group)]
 pub struct GroupMembership {
     /// The user's name.
     pub user: String,
     /// The group's name.
     pub group: String,
-}
-
-impl fmt::Display for GroupMembership {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "membership of {} in the group {}", self.user, self.group)
-    }
 }
 
 /// The creator of a credential.

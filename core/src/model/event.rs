@@ -10,8 +10,8 @@ use crate::model::Health;
 use crate::types::id::Incarnation;
 use crate::types::time::{ClusterTime, WallTime};
 use crate::types::unit::span_ms;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use strum::IntoStaticStr;
 
 /// An entry in the log of decisions.
@@ -115,38 +115,27 @@ pub struct HealthChange {
 }
 
 /// Why the health of a storage node changed. Once released, variants can only be added at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum HealthCause {
     /// The node registered or sent a heartbeat.
+    #[display("it sent a heartbeat")]
     Heartbeat {
         /// The incarnation of the node that sent the message.
         incarnation: Incarnation,
     },
     /// The node stopped sending heartbeats.
+    #[display("no heartbeat for {}", span_ms(*silent_ms))]
     Silence {
         /// Milliseconds since the node's last heartbeat.
         silent_ms: u64,
     },
     /// The node has not sent a heartbeat since this leader was elected.
+    #[display("no heartbeat since the leader was elected {} ago", span_ms(*listened_ms))]
     NeverHeard {
         /// Milliseconds since the leader was elected.
         listened_ms: u64,
     },
     /// The node is shutting down.
+    #[display("shut down cleanly")]
     Leaving,
-}
-
-impl fmt::Display for HealthCause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            HealthCause::Heartbeat { .. } => f.write_str("it sent a heartbeat"),
-            HealthCause::Silence { silent_ms } => {
-                write!(f, "no heartbeat for {}", span_ms(*silent_ms))
-            }
-            HealthCause::NeverHeard { listened_ms } => {
-                write!(f, "no heartbeat since the leader was elected {} ago", span_ms(*listened_ms))
-            }
-            HealthCause::Leaving => f.write_str("shut down cleanly"),
-        }
-    }
 }

@@ -4,6 +4,7 @@
 use crate::limit::{DESCRIBED_NODES_MAX, DISK_TEXT_BYTES_MAX};
 use crate::types::id::NodeId;
 use crate::types::id::NodeName;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -158,7 +159,8 @@ impl DescribedNodes {
 }
 
 /// A disk with its machine. It is shown as `h4:/mnt/disk1`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display("{}:{}", self.host, self.disk.directory)]
 pub struct HostDisk {
     /// The name of the machine.
     pub host: String,
@@ -171,12 +173,6 @@ impl HostDisk {
     #[must_use]
     pub fn label(disk: Option<&HostDisk>, node: NodeId) -> String {
         disk.map_or_else(|| NodeName::storage(node).to_string(), HostDisk::to_string)
-    }
-}
-
-impl fmt::Display for HostDisk {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.host, self.disk.directory)
     }
 }
 

@@ -5,6 +5,7 @@ use crate::limit::{HOST_NODES_MAX, INVITATIONS_MAX};
 use crate::types::checksum::Digest;
 use crate::types::id::{KeyId, NodeId, NodeName, Role};
 use crate::types::time::WallTime;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
@@ -54,30 +55,23 @@ impl fmt::Debug for PrivateKey {
 }
 
 /// The role in which the holder of an invitation may join.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum InvitedRole {
     /// A host with storage nodes.
+    #[display("storage")]
     Storage,
     /// A host with a metadata node, and with storage nodes if it has disks for them.
+    #[display("metadata")]
     Metadata,
     /// A host with an S3 gateway.
+    #[display("gateway")]
     Gateway,
     /// A client of the user with this name.
+    #[display("user {_0}")]
     User(String),
     /// An administrator with this name.
+    #[display("admin {_0}")]
     Admin(String),
-}
-
-impl fmt::Display for InvitedRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            InvitedRole::Storage => f.write_str("storage"),
-            InvitedRole::Metadata => f.write_str("metadata"),
-            InvitedRole::Gateway => f.write_str("gateway"),
-            InvitedRole::User(name) => write!(f, "user {name}"),
-            InvitedRole::Admin(name) => write!(f, "admin {name}"),
-        }
-    }
 }
 
 /// An invitation, without its private key.

@@ -6,6 +6,7 @@ use crate::types::checksum::Digest;
 use crate::types::id::{CommitNumber, InodeId, Revision};
 use crate::types::name::{FileName, InvalidName, NameBytes};
 use crate::types::time::{FileTime, WallTime};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -96,7 +97,8 @@ pub fn is_outdated_by_edit(attribute: &str) -> bool {
 /// Identifies an object by its bucket and key.
 ///
 /// Requests fail with [`BucketRefusal::NoSuchBucket`] if the directory is not a bucket.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display("\"#{}/{}\"", self.bucket, self.text())]
 pub struct ObjectKey {
     /// The directory of the bucket.
     pub bucket: InodeId,
@@ -132,25 +134,22 @@ impl ObjectKey {
     }
 }
 
-impl fmt::Display for ObjectKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "\"#{}/{}\"", self.bucket, self.text())
-    }
-}
-
 /// An S3 version id, written as `null` or as 16 hexadecimal digits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 pub enum ObjectVersion {
     /// The version that was stored while versioning was not enabled.
+    #[display("null")]
     Null,
     /// The version or delete marker that this commit created.
+    #[display("{:016x}", _0.0)]
     Id(CommitNumber),
 }
 
 /// The id of a multipart upload, written as 16 hexadecimal digits.
 ///
 /// Later uploads have higher ids.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[display("{:016x}", self.0)]
 pub struct MultipartId(pub u64);
 
 /// An HTTP entity tag.
@@ -236,12 +235,6 @@ impl FromStr for MultipartId {
     }
 }
 
-impl fmt::Display for MultipartId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
-}
-
 impl FromStr for ObjectVersion {
     type Err = InvalidObjectId;
 
@@ -249,15 +242,6 @@ impl FromStr for ObjectVersion {
         match text {
             "null" => Ok(ObjectVersion::Null),
             _ => Ok(ObjectVersion::Id(CommitNumber(parse_hex(text, 16)? as u64))),
-        }
-    }
-}
-
-impl fmt::Display for ObjectVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ObjectVersion::Null => f.write_str("null"),
-            ObjectVersion::Id(commit) => write!(f, "{:016x}", commit.0),
         }
     }
 }
@@ -504,18 +488,13 @@ pub enum ObjectChange {
 }
 
 /// Names a multipart upload.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display("the multipart upload {} for {}", self.id, self.key)]
 pub struct Multipart {
     /// The key of the object that the upload creates.
     pub key: ObjectKey,
     /// The upload's id.
     pub id: MultipartId,
-}
-
-impl fmt::Display for Multipart {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the multipart upload {} for {}", self.id, self.key)
-    }
 }
 
 /// Starts a multipart upload.

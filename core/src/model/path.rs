@@ -2,6 +2,7 @@
 
 use crate::types::id::{InodeId, Revision};
 use crate::types::name::FileName;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -53,31 +54,24 @@ impl fmt::Display for FilePath {
 }
 
 /// Identifies a file or directory in a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum FileTarget {
     /// The file or directory that is currently at this path.
+    #[display("\"{_0}\"")]
     Path(FilePath),
     /// This inode. A file is also found while it is in the trash.
+    #[display("inode {_0}")]
     Inode(InodeId),
     /// A file's current revision, or the final revision of a version in the trash.
     ///
     /// This target is read-only.
+    #[display("revision {_0}")]
     Revision(Revision),
 }
 
 impl From<FileName> for FileTarget {
     fn from(name: FileName) -> FileTarget {
         FileTarget::Path(name.into())
-    }
-}
-
-impl fmt::Display for FileTarget {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FileTarget::Path(path) => write!(f, "\"{path}\""),
-            FileTarget::Inode(inode) => write!(f, "inode {inode}"),
-            FileTarget::Revision(revision) => write!(f, "revision {revision}"),
-        }
     }
 }
 

@@ -4,47 +4,64 @@ use crate::model::CopyReason;
 use crate::types::checksum::Digest;
 use crate::types::id::{ChunkId, Epoch, GroupId, NodeId};
 use crate::types::time::ClusterTime;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 use strum::IntoStaticStr;
 
 /// Why a missing replica is not made now. Once released, variants can only be added at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 pub enum WaitReason {
     /// The leader is new and does not know yet which nodes are dead.
+    #[display("the new leader is waiting for storage nodes to report")]
     Listening,
     /// The file is still being uploaded.
+    #[display("the upload is still in progress")]
     UploadUnderWay,
     /// The primary of the chunk (the node that received it from the client) may still make the
     /// replica.
+    #[display("the primary may still be making the copy")]
     LeftToPrimary,
     /// All nodes that had a replica of the chunk are dead or have lost it.
+    #[display("no live copy is left")]
     NoCopyLeft,
     /// No node with a replica can send it now: each is silent, shutting down, or failed to read the
     /// chunk recently.
+    #[display("the nodes with a live copy are not responding")]
     NoSource,
     /// No other node can store a replica of the chunk.
+    #[display("no other node can take a copy")]
     NoTarget,
     /// The nodes that could send a replica are at their limit of concurrent copies.
+    #[display("the nodes with a live copy are at their limit")]
     SourcesBusy,
     /// The nodes that could store a replica are at their limit of concurrent copies.
+    #[display("the nodes that could take a copy are at their limit")]
     TargetsBusy,
     /// The cluster is at its limit of concurrent copies.
+    #[display("the cluster is at its limit of concurrent copies")]
     ClusterBusy,
     /// The missing replicas are already being made.
+    #[display("copies are in progress")]
     UnderWay,
     /// The missing replicas are on nodes that are offline for maintenance.
+    #[display("a node with a copy is in maintenance")]
     Maintenance,
     /// Only hosts that already have a replica could take one, and another host may return soon.
+    #[display("no other host can take a copy, and a second copy on the same host is deferred")]
     HostAwaited,
     /// Only hosts that already have a replica could take one, and they need their free space for
     /// uploads.
+    #[display("no other host can take a copy, and the others are too full for second copies")]
     HostsTooFull,
     /// The last replica of the chunk is damaged or missing.
+    #[display("the last copy is damaged or missing")]
     LastCopyBad,
     /// The missing replicas are on a host that seems to be rebooting.
+    #[display("a host with a copy is expected back")]
     HostAway,
 }
 
@@ -69,32 +86,6 @@ impl WaitReason {
     #[must_use]
     pub fn is_busy(self) -> bool {
         matches!(self, WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy)
-    }
-}
-
-impl fmt::Display for WaitReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            WaitReason::Listening => "the new leader is waiting for storage nodes to report",
-            WaitReason::UploadUnderWay => "the upload is still in progress",
-            WaitReason::LeftToPrimary => "the primary may still be making the copy",
-            WaitReason::NoCopyLeft => "no live copy is left",
-            WaitReason::LastCopyBad => "the last copy is damaged or missing",
-            WaitReason::NoSource => "the nodes with a live copy are not responding",
-            WaitReason::NoTarget => "no other node can take a copy",
-            WaitReason::SourcesBusy => "the nodes with a live copy are at their limit",
-            WaitReason::TargetsBusy => "the nodes that could take a copy are at their limit",
-            WaitReason::ClusterBusy => "the cluster is at its limit of concurrent copies",
-            WaitReason::UnderWay => "copies are in progress",
-            WaitReason::Maintenance => "a node with a copy is in maintenance",
-            WaitReason::HostAway => "a host with a copy is expected back",
-            WaitReason::HostAwaited => {
-                "no other host can take a copy, and a second copy on the same host is deferred"
-            }
-            WaitReason::HostsTooFull => {
-                "no other host can take a copy, and the others are too full for second copies"
-            }
-        })
     }
 }
 

@@ -4,6 +4,7 @@ use super::{AccessKeyId, GroupMembership, Locking, ObjectRetention, Principal, R
 use crate::format::FormatLevel;
 use crate::types::id::{CommitNumber, History, InodeId, KeyId, NodeId, NodeName};
 use crate::types::time::ClusterTime;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -89,26 +90,19 @@ pub struct LockedVersion {
 }
 
 /// The kinds of withdrawals that a recovery can lose if the revocation list lacks them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 pub enum WithdrawalKind {
     /// Revoked access keys, withdrawn rights and privileges, and the lock settings of buckets.
+    #[display("rights")]
     Rights,
     /// The retentions and legal holds of existing versions.
+    #[display("locks")]
     Locks,
 }
 
 impl WithdrawalKind {
     /// All kinds.
     pub const ALL: [WithdrawalKind; 2] = [WithdrawalKind::Rights, WithdrawalKind::Locks];
-}
-
-impl fmt::Display for WithdrawalKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            WithdrawalKind::Rights => "rights",
-            WithdrawalKind::Locks => "locks",
-        })
-    }
 }
 
 impl Revoked {

@@ -145,7 +145,7 @@ impl KeyScope {
         };
         let is_valid =
             self.0.iter().all(|entry| entry.path.is_empty() || is_in_bucket(&entry.path));
-        if is_valid { Ok(()) } else { Err(InvalidScope::Path) }
+        is_valid.ok_or(InvalidScope::Path)
     }
 
     /// Returns the total length of the paths, in bytes.

@@ -6,8 +6,8 @@ use super::{
 };
 use crate::format::encoding;
 use crate::types::checksum::Digest;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// Changes a setting, unless somebody else has changed it since it was read.
 ///
@@ -39,7 +39,7 @@ pub enum NewSetting {
 }
 
 /// The digest of a setting's encoded value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub struct SettingDigest(Digest);
 
 impl SettingDigest {
@@ -90,11 +90,5 @@ impl SettingDigest {
             BucketChange::PublicAccess(block) => SettingDigest::of(block),
             BucketChange::OwnerEnforced(is_enforced) => SettingDigest::of(is_enforced),
         })
-    }
-}
-
-impl fmt::Display for SettingDigest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }

@@ -8,6 +8,7 @@ use crate::limit::{IDENTITY_BYTES_MAX, PROVIDER_BYTES_MAX, PROVIDERS_MAX};
 use crate::types::checksum::Digest;
 use crate::types::id::KeyId;
 use crate::types::time::WallTime;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -129,7 +130,8 @@ pub struct RemoveProvider {
 }
 
 /// The only stable identifier of a person (OpenID Connect Core 1.0, section 5.7).
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[display("{:?} at {}", self.subject, self.issuer)]
 pub struct ExternalIdentity {
     /// The claim `iss`.
     pub issuer: String,
@@ -148,12 +150,6 @@ impl ExternalIdentity {
 impl From<&ExternalIdentity> for Privilege {
     fn from(identity: &ExternalIdentity) -> Privilege {
         Privilege::SignIn(Digest::of(&encoding::encode(identity)).to_string())
-    }
-}
-
-impl fmt::Display for ExternalIdentity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} at {}", self.subject, self.issuer)
     }
 }
 

@@ -301,11 +301,8 @@ impl SnapshotInfo {
         let is_mirrored =
             name.strip_prefix(MIRROR_PREFIX).is_some_and(|number| number.parse::<u64>().is_ok());
 
-        if is_plain && !is_scheduled && !is_mirrored && name.len() <= SNAPSHOT_NAME_BYTES_MAX {
-            Ok(())
-        } else {
-            Err(SnapshotRefusal::InvalidName)
-        }
+        (is_plain && !is_scheduled && !is_mirrored && name.len() <= SNAPSHOT_NAME_BYTES_MAX)
+            .ok_or(SnapshotRefusal::InvalidName)
     }
 }
 

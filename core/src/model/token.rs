@@ -251,7 +251,7 @@ impl StoreKey {
     ) -> Result<(), Refusal> {
         let mac = hmac(&self.0, &(permission, token.expires));
         mac.verify_truncated_left(&token.mac).map_err(|_| Refusal::TokenInvalid)?;
-        if now <= token.expires { Ok(()) } else { Err(Refusal::TokenExpired) }
+        (now <= token.expires).ok_or(Refusal::TokenExpired)
     }
 }
 

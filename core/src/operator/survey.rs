@@ -107,9 +107,7 @@ impl Survey {
     /// # Errors
     /// [`Doubt`] says why the operator must choose.
     pub fn choose(&self) -> Result<Choice, Doubt> {
-        if !self.is_complete() {
-            return Err(Doubt::Silent);
-        }
+        self.is_complete().ok_or(Doubt::Silent)?;
 
         let newest = self.candidates.iter().enumerate().filter(|(_, candidate)| {
             candidate.is_usable && !self.has_newer_than(candidate.backup.id)

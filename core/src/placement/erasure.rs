@@ -25,8 +25,8 @@ use crate::types::id::{ChunkIndex, Epoch, GroupIndex, NodeId};
 use crate::types::mask::ChunkMask;
 use crate::types::time::ClusterTime;
 use crate::types::unit::ChunkSize;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::ops::Range;
 use strum::IntoStaticStr;
 
@@ -100,26 +100,33 @@ pub struct Stripe {
 }
 
 /// Why a blob stays replicated instead of being erasure coded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 pub enum Unsuitable {
     /// It is no larger than [`UNCODED_BYTES_MAX`].
+    #[display("written in pieces of at most 1 MiB")]
     Small,
     /// Its replication factor is 1, or more than 3.
+    #[display("is set to one copy, or to more than three")]
     Copies,
     /// Its chunks are larger than 16 MiB.
+    #[display("has chunks larger than 16 MiB")]
     LargeChunks,
     /// Erasure coding would save less than 20% of the disk space.
+    #[display("has too few chunks to save 20% of its space")]
     LittleSaving,
 }
 
 /// Why no data is being erasure coded, although the settings enable it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum CodingObstacle {
     /// The cluster has too few disks or failure domains for a stripe; see [`SpreadShortage`].
+    #[display("the cluster has too few disks, hosts, racks or zones for a stripe")]
     Disks,
     /// Too few live storage nodes have free space for a stripe.
+    #[display("too few disks are in service with enough free space for a stripe")]
     Space,
     /// The bandwidth budget for rebalancing is zero.
+    #[display("the setting rebalance_mib_per_s is 0")]
     NoBudget,
 }
 
@@ -414,30 +421,5 @@ impl CodingStage {
     #[must_use]
     pub fn word(self) -> &'static str {
         self.into()
-    }
-}
-
-impl fmt::Display for CodingObstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            CodingObstacle::Disks => {
-                "the cluster has too few disks, hosts, racks or zones for a stripe"
-            }
-            CodingObstacle::Space => {
-                "too few disks are in service with enough free space for a stripe"
-            }
-            CodingObstacle::NoBudget => "the setting rebalance_mib_per_s is 0",
-        })
-    }
-}
-
-impl fmt::Display for Unsuitable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Unsuitable::Small => "written in pieces of at most 1 MiB",
-            Unsuitable::Copies => "is set to one copy, or to more than three",
-            Unsuitable::LargeChunks => "has chunks larger than 16 MiB",
-            Unsuitable::LittleSaving => "has too few chunks to save 20% of its space",
-        })
     }
 }

@@ -3,15 +3,16 @@
 //! See docs/internals/recovery.md.
 
 use super::id::History;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
 
 /// Identifies the state in a backup. Newer backups compare as greater.
 ///
 /// The newest backup has the latest history, and then the latest entry. It displays as its file
 /// name on a storage node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[display("{:010}-{:016}.backup", self.history, self.entry)]
 pub struct BackupId {
     /// The [number](History::number) of the metadata's history.
     pub history: u64,
@@ -41,12 +42,6 @@ impl BackupId {
     #[must_use]
     pub fn includes(self, other: BackupId) -> bool {
         self.history == other.history && self.entry >= other.entry
-    }
-}
-
-impl fmt::Display for BackupId {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{:010}-{:016}.backup", self.history, self.entry)
     }
 }
 

@@ -117,14 +117,11 @@ hexadecimal_id!(
 /// Identifies the key of a certificate.
 ///
 /// It is the first half of the SHA-256 of the `SubjectPublicKeyInfo` (RFC 5280, section 4.1).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Display,
+)]
+#[display("{:032x}", u128::from_be_bytes(self.0))]
 pub struct KeyId(pub [u8; 16]);
-
-impl fmt::Display for KeyId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", u128::from_be_bytes(self.0))
-    }
-}
 
 impl fmt::Debug for KeyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -425,18 +422,25 @@ pub struct BlobId {
 }
 
 /// Identifies a chunk by its blob, and its position. Displayed as `blob:index`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
+)]
+#[display("{}:{}", self.blob.number, self.index)]
 pub struct ChunkId {
     /// The blob that the chunk is a part of.
     pub blob: BlobId,
     /// The position of the chunk in the blob, from zero.
     pub index: ChunkIndex,
-}
-
-impl fmt::Display for ChunkId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.blob.number, self.index)
-    }
 }
 
 /// The role of a node or client, as stated in its certificate.

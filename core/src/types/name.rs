@@ -9,15 +9,15 @@ pub use bytes::{NameBytes, is_invisible};
 
 use crate::limit::{COMPONENT_BYTES_MAX, DEPTH_MAX, NAME_BYTES_MAX};
 use crate::types::id::{BlobNumber, InodeId};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::str::FromStr;
 
 /// A valid file path: one or more non-empty components, separated by `/`.
 ///
 /// Like [`NameBytes`], it is displayed with escapes. So build other names from its bytes, never
 /// from the displayed text.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(try_from = "NameBytes")]
 pub struct FileName(NameBytes);
 
@@ -123,12 +123,6 @@ impl FileName {
     #[must_use]
     pub fn base(&self) -> &[u8] {
         self.components().next_back().unwrap_or(&self.0)
-    }
-}
-
-impl fmt::Display for FileName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

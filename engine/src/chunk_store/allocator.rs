@@ -12,7 +12,7 @@
 use super::space::{INDEX_SPACE_BYTES, Space};
 use super::tail::Tail;
 use super::{StoreError, StoreSettings};
-use crate::disk::Disk;
+use crate::disk::{Disk, if_exists};
 use dfs_transport::gauge::Gauge;
 use dfs_transport::lock::Mutex;
 use std::io;
@@ -103,7 +103,7 @@ impl Allocator {
         }
 
         self.tail.lock().trim();
-        if has_space()? { Ok(()) } else { Err(StoreError::Full) }
+        has_space()?.ok_or(StoreError::Full)
     }
 
     /// Ensures that the disk has free space for the index write that deletes chunks.
@@ -184,8 +184,5 @@ fn release_until_free(disk: &dyn Disk, bytes: u64) -> io::Result<()> {
 
 /// Returns the length of the space-reserving file `SPARE`, or zero if it does not exist.
 fn spare_length(disk: &dyn Disk) -> io::Result<u64> {
-    match disk.open(SPARE_PATH) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
-        file => file?.length(),
-    }
+    if_exists(disk.open(SPARE_PATH))?.map_or(Ok(0), |file| file.length())
 }

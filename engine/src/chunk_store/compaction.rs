@@ -139,7 +139,7 @@ pub async fn move_record(
 ) -> Result<(), StoreError> {
     let stored = &workers.stored;
     let IndexedRecord { key, location } = *record;
-    let Some(claim) = stored.claims.claim(key) else { return Err(StoreError::WriteInProgress) };
+    let claim = stored.claims.claim(key).ok_or(StoreError::WriteInProgress)?;
 
     // On a blocking thread, open the original and reserve space for the copy.
     let stored_for_job = stored.clone();

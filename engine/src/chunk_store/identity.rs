@@ -19,7 +19,7 @@
 //! | last 4 | CRC32C of all bytes before |
 
 use super::record::{Owner, PAGE_BYTES, array_at, u32_at, u64_at, u128_at};
-use crate::disk::{Disk, try_read, unreadable};
+use crate::disk::{Disk, if_exists, try_read, unreadable};
 use dfs_core::model::encryption::{SealedValue, WrappedKey};
 use dfs_core::model::token::StoreKey;
 use dfs_core::types::checksum::crc32c;
@@ -191,10 +191,7 @@ impl Identity {
 
 /// Reads one identity file. Returns `None` if it does not exist.
 fn read(disk: &dyn Disk, path: &str) -> io::Result<Option<Identity>> {
-    let file = match disk.open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        other => other?,
-    };
+    let Some(file) = if_exists(disk.open(path))? else { return Ok(None) };
 
     // Read one byte more than expected, to detect a file that is too long.
     let mut bytes = [0; ENCRYPTED_BYTES + 1];

@@ -14,7 +14,7 @@ use super::newest::NewestRecords;
 use super::record::{
     Layout, Position, RecordKey, StoredChecksum, array_at, u32_at, u64_at, u128_at,
 };
-use crate::disk::Disk;
+use crate::disk::{Disk, if_exists};
 use crate::key_value::{self, Batch, Durability, KeyValue, KeyValueError, KeyValueView, Pair};
 use dfs_core::format::encoding;
 use dfs_core::model::ScanKind;
@@ -67,10 +67,7 @@ pub fn note_index_damage(disk: &dyn Disk) -> io::Result<()> {
 ///
 /// The caller then replaces the index, and calls [`forget_index_damage`].
 pub fn is_index_damaged(disk: &dyn Disk) -> io::Result<bool> {
-    match disk.open(DAMAGED_PATH) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        result => result.map(|_| true),
-    }
+    Ok(if_exists(disk.open(DAMAGED_PATH))?.is_some())
 }
 
 /// Records that a damaged index was replaced.

@@ -41,11 +41,11 @@
 //! This module does no IO. Its decoders accept arbitrary bytes.
 
 use super::sealed::{self, SealedTrailer};
+use derive_more::Display;
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use dfs_core::model::encryption::SealedValue;
 use dfs_core::types::checksum::{ChunkSums, Digest, block_count, crc32c};
 use dfs_core::types::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, StoreId};
-use std::fmt;
 
 /// Every record begins and ends at a multiple of this many bytes.
 pub const PAGE_BYTES: u64 = 4096;
@@ -74,19 +74,14 @@ const HEADER_MAGIC: [u8; 8] = *b"DFS-REC\n";
 const TRAILER_MAGIC: [u8; 8] = *b"DFS-END\n";
 
 /// Identifies a record by its chunk and epoch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("{}@{}", self.chunk, self.epoch)]
 pub struct RecordKey {
     /// The chunk that the record contains.
     pub chunk: ChunkId,
     /// The version of the chunk's placement when it was written. It rises whenever the chunk is
     /// assigned to other storage nodes.
     pub epoch: Epoch,
-}
-
-impl fmt::Display for RecordKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.chunk, self.epoch)
-    }
 }
 
 /// A position in the segment files of a chunk store. Newer records have higher positions.

@@ -146,9 +146,7 @@ impl ChunkWriter {
         let key = claim.key();
         let data_key = stored.data_key()?;
         let layout = Layout::new(length, data_key.is_some());
-        if !stored.allocator.space.take(layout.record_length, purpose) {
-            return Err(StoreError::Full);
-        }
+        stored.allocator.space.take(layout.record_length, purpose).ok_or(StoreError::Full)?;
 
         // Preallocate only half of the space that uploads have left, and so none of the reserve.
         let allocator = &stored.allocator;

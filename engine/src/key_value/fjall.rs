@@ -21,9 +21,9 @@ use super::{
     Batch, Change, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, PAGE_PAIRS,
     Pages, Pair, Pairs, is_empty_range,
 };
-use crate::disk::DiskFile;
 use crate::disk::directory::open_to_read;
 use crate::disk::known_files::LostFile;
+use crate::disk::{DiskFile, if_exists};
 use ::fjall::compaction::Leveled;
 use ::fjall::config::PartitioningPolicy;
 use ::fjall::{
@@ -123,10 +123,7 @@ impl FjallStores {
     /// Finishes interrupted removals of stores, and returns the names of all other entries of the
     /// directory.
     fn sweep(&self) -> io::Result<Vec<String>> {
-        let entries = match fs::read_dir(&self.root) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries?,
-        };
+        let Some(entries) = if_exists(fs::read_dir(&self.root))? else { return Ok(Vec::new()) };
 
         let mut names = Vec::new();
         for entry in entries {
@@ -328,10 +325,7 @@ impl FullJournal {
     /// Fails if an existing store has no journal: fjall would open it, but treat new changes as
     /// older than existing ones.
     fn find(store: &Path) -> Result<Vec<FullJournal>, KeyValueError> {
-        let entries = match fs::read_dir(store) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries?,
-        };
+        let Some(entries) = if_exists(fs::read_dir(store))? else { return Ok(Vec::new()) };
 
         let mut journals = BTreeMap::new();
         for entry in entries {

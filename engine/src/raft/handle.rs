@@ -719,7 +719,7 @@ impl RaftHandle {
     /// Returns the wall-clock times of this node, and of the members that recently answered it.
     #[must_use]
     pub fn member_clocks(&self) -> Vec<(NodeId, WallTime)> {
-        let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
+        let membership = self.local.membership();
         let time_of = |member| self.local.network.clocks.time_of(member, self.local.member());
         membership.nodes().filter_map(|(id, _)| Some((id.node, time_of(*id)?))).collect()
     }

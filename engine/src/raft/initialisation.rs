@@ -11,7 +11,6 @@ use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::{ClusterSettings, InvalidSettings};
 use dfs_core::types::id::{ClusterId, NodeId, NodeName};
 use dfs_metadata::{Caller, Initialise};
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -104,8 +103,7 @@ impl Initialisation<'_> {
             // Resuming it needs a majority of those members to still have their logs, so fail
             // otherwise.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
-                let membership =
-                    self.local.raft().metrics().borrow_watched().membership_config.clone();
+                let membership = self.local.membership();
                 let surviving_voters =
                     membership.voter_ids().filter(|voter| nodes.contains_key(voter)).count();
                 if surviving_voters * 2 <= membership.voter_ids().count() {

@@ -10,11 +10,11 @@ use super::state_machine::{APPLIED_KEY, read_pointer, store_name};
 use super::types::Payload;
 use crate::disk::Disk;
 use crate::key_value::{self, KeyValueError, KeyValueView, Pairs};
+use derive_more::Display;
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::NodeId;
 use dfs_metadata::{Entry, SECRET_KEY};
 use sha2::{Digest as _, Sha256};
-use std::fmt;
 use std::io;
 use std::ops::Bound;
 
@@ -22,18 +22,13 @@ pub use super::recovery::restore_for_inspection;
 pub use super::view::StoreView;
 
 /// Identifies a Raft log entry by its term and index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display("entry {} of term {}", self.index, self.term)]
 pub struct LogPlace {
     /// The term of the leader that created the log entry.
     pub term: u64,
     /// The index of the entry in the log.
     pub index: u64,
-}
-
-impl fmt::Display for LogPlace {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "entry {} of term {}", self.index, self.term)
-    }
 }
 
 /// A Raft log entry, as stored on disk.

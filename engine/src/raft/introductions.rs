@@ -85,7 +85,7 @@ impl Introductions {
             return;
         }
 
-        let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
+        let membership = self.local.membership();
         let others = membership.nodes().filter(|(_, member)| member.address != self.local.address);
         let mut answers: FuturesUnordered<_> = others
             .map(|(id, member)| self.introduce(member.address, Some(id.node)).boxed())
@@ -104,7 +104,7 @@ impl Introductions {
 
     /// Exchanges introductions (identity, address and log progress) with all known metadata nodes.
     pub(super) async fn introduce_to_all(&self) {
-        let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
+        let membership = self.local.membership();
         let other_members =
             membership.nodes().filter(|(id, _)| id.node != self.local.member().node);
         let other_members: Vec<(MemberId, SocketAddr)> =
@@ -149,7 +149,7 @@ impl Introductions {
         // check.
         self.refresh_own_space().await;
         self.introduce_to_all().await;
-        if self.has_space() { Ok(()) } else { Err(Refusal::MetadataFull) }
+        self.has_space().ok_or(Refusal::MetadataFull)
     }
 
     /// Returns the members whose disks were nearly full at the last check.
@@ -174,8 +174,7 @@ impl Introductions {
             }
 
             let node = member.id.node;
-            let to =
-                Destination { address: member.address, role: Role::Metadata, node: Some(node) };
+            let to = Destination::metadata(node, member.address);
             let deadline = Instant::now() + INTRODUCTION_WAIT;
             let peers = &self.local.network.peers;
             if let Ok(is_low) =

@@ -19,7 +19,7 @@ use super::snapshot::SnapshotFile;
 use super::state::{RaftState, watch_raft};
 use super::state_machine::StateMachine;
 use super::transfer::SnapshotDownload;
-use super::types::{Member, MemberId, TypeConfig};
+use super::types::{Member, MemberId, StoredMembership, TypeConfig};
 use super::{KEPT_PART, LEASE_MS, RaftOpenError, StateView};
 use crate::disk::Disk;
 use dfs_core::model::refusal::Refusal;
@@ -158,6 +158,11 @@ impl LocalMember {
 
     pub(super) fn raft(&self) -> openraft::Raft<TypeConfig, StateMachine> {
         self.own.lock().raft.clone()
+    }
+
+    /// Returns the latest membership in this member's log, which may not be committed yet.
+    pub(super) fn membership(&self) -> Arc<StoredMembership> {
+        self.raft().metrics().borrow_watched().membership_config.clone()
     }
 
     pub(super) fn member(&self) -> MemberId {
@@ -401,11 +406,7 @@ impl LocalMember {
             self.mark_conflicting();
         }
 
-        if self.participation() == Participation::Active {
-            Ok(())
-        } else {
-            Err(Refusal::Unavailable)
-        }
+        (self.participation() == Participation::Active).ok_or(Refusal::Unavailable)
     }
 
     /// Marks this member as `Conflicting`: it has committed entries that the leader lacks.

@@ -31,7 +31,7 @@ pub(super) use recovery::{ReadLog, SalvagedLog};
 use super::codec::{CodecError, LogIdForm};
 use super::participation::LogExtent;
 use super::types::{LogEntry, LogId, MemberId, TypeConfig, Vote};
-use crate::disk::Disk;
+use crate::disk::{Disk, if_exists};
 use dfs_core::types::id::NodeId;
 use dfs_core::types::task::TaskName;
 use dfs_transport::lock::{Mutex, MutexGuard};
@@ -224,10 +224,7 @@ impl LogStore {
 
 /// Moves the files of a Raft log to another directory, and returns the path of that directory.
 fn set_aside(disk: &dyn Disk) -> io::Result<String> {
-    let names = match disk.list(segments::DIRECTORY) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        names => names?,
-    };
+    let names = if_exists(disk.list(segments::DIRECTORY))?.unwrap_or_default();
 
     // Earlier logs are in `old-log-1`, `old-log-2` and so on. Use the next number.
     let old_logs =

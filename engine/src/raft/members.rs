@@ -256,7 +256,7 @@ impl MemberUpdater {
 
     /// Returns true if this node's address differs from the one in the list of members.
     fn has_moved(&self) -> bool {
-        let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
+        let membership = self.local.membership();
         membership
             .get_node(&self.local.member())
             .is_some_and(|listed| listed.address != self.local.address)
@@ -443,7 +443,7 @@ impl MemberUpdater {
 
     /// Carries out one planned change of the members.
     async fn run_step(&self, step: MemberStep) -> Result<(), Refusal> {
-        let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
+        let membership = self.local.membership();
         match step {
             // An empty change makes openraft leave the joint consensus.
             MemberStep::Complete => {

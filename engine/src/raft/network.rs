@@ -20,7 +20,6 @@ use super::wire::{
     Append, AskPreVote, AskVote, InstallSnapshot, SnapshotId, StreamAppends, Timed,
     TransferLeadership,
 };
-use dfs_core::types::id::Role;
 use dfs_core::wire::Request;
 use dfs_transport::exchange::CallError;
 use dfs_transport::lock::Mutex;
@@ -82,8 +81,7 @@ impl RaftNetwork {
     /// Creates a client for the member `target`. If `traffic` is `HeartbeatsOnly`, it sends only
     /// heartbeats.
     fn client(&self, target: MemberId, member: &Member, traffic: Traffic) -> MemberClient {
-        let to =
-            Destination { address: member.address, role: Role::Metadata, node: Some(target.node) };
+        let to = Destination::metadata(target.node, member.address);
         MemberClient {
             network: self.clone(),
             to,

@@ -24,14 +24,13 @@ use crate::batcher::{BatchWaits, Batcher};
 use dfs_core::limit::METADATA_SCANS_MAX;
 use dfs_core::model::DelegationConflict;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::{DelegationId, Role};
+use dfs_core::types::id::DelegationId;
 use dfs_metadata as meta;
 use dfs_metadata::ReadSet;
 use dfs_metadata::lease::Contender;
 use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::future::{BoxFuture, FutureExt, join_all};
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
 use openraft::raft::linearizable_read::LinearizerOption;
@@ -191,8 +190,7 @@ impl ConfirmedReader {
     ///
     /// Votes for other candidates in `term` do not matter, because a term has only one leader.
     pub(super) async fn confirm_with_bare_majority(&self, term: u64) -> bool {
-        let current_membership =
-            || self.local.raft().metrics().borrow_watched().membership_config.clone();
+        let current_membership = || self.local.membership();
         let membership = current_membership();
         // This needs a single set of voters. During a membership change there are two, and the
         // caller falls back to openraft.
@@ -210,7 +208,7 @@ impl ConfirmedReader {
                 .get(to)
                 .or(membership.get_node(&to).map(|member| member.address));
             let Some(address) = address else { return false };
-            let node = Destination { address, role: Role::Metadata, node: Some(to.node) };
+            let node = Destination::metadata(to.node, address);
 
             let request = ShowTerm { to };
             let deadline = Instant::now() + READ_WAIT;

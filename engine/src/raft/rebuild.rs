@@ -12,7 +12,7 @@ use super::member_view::CHECK_INTERVAL;
 use super::participation::Participation;
 use super::transfer::SnapshotDownload;
 use super::wire::FetchSnapshot;
-use dfs_core::types::id::{NodeId, Role};
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::DescribeNode;
 use dfs_transport::peers::{ConnectionClass, Destination};
@@ -225,10 +225,10 @@ impl StateRebuilder {
         }
 
         let is_majority = builds.len() * 2 > self.local.voters().len();
-        if is_majority { Ok(()) } else { Err(RebuildWait::Snapshot) }
+        is_majority.ok_or(RebuildWait::Snapshot)
     }
 }
 
 fn destination(NodeAddress { node, address }: NodeAddress) -> Destination {
-    Destination { address, role: Role::Metadata, node: Some(node) }
+    Destination::metadata(node, address)
 }

@@ -136,7 +136,7 @@ impl RecoverRaft<'_> {
             .into_iter()
             .filter(|node| !running_nodes.contains_key(node) && !self.request.lost.contains(node));
         let silent_nodes: Vec<NodeId> = silent_nodes.collect();
-        if silent_nodes.is_empty() { Ok(()) } else { Err(RecoveryError::Silent(silent_nodes)) }
+        silent_nodes.is_empty().ok_or(RecoveryError::Silent(silent_nodes))
     }
 
     /// Runs blocking work on another thread.

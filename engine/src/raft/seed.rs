@@ -88,7 +88,7 @@ pub async fn load_state(
     let is_complete = machine.applied() == Some(last_entry().index);
     drop(machine.close());
 
-    if is_complete { Ok(()) } else { Err(io::Error::other("the snapshot is damaged")) }
+    is_complete.ok_or_else(|| io::Error::other("the snapshot is damaged"))
 }
 
 /// Creates a voter's log, which continues after the snapshot.

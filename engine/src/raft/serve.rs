@@ -210,9 +210,7 @@ impl RaftServer {
         }
 
         let machine = &self.local.network.machine;
-        if !machine.request_snapshot(fetch.index) {
-            return Err(Refusal::Unavailable);
-        }
+        machine.request_snapshot(fetch.index).ok_or(Refusal::Unavailable)?;
 
         machine.current_snapshot().ok_or(Refusal::Unavailable)
     }
@@ -284,7 +282,7 @@ impl RaftServer {
     ///
     /// Raft's own check is not enough, because this node's log may have lost the same entries.
     fn check_candidate(&self, ask: &AskVote) -> Result<(), Refusal> {
-        if self.local.elections.accepts(ask.last) { Ok(()) } else { Err(Refusal::Unavailable) }
+        self.local.elections.accepts(ask.last).ok_or(Refusal::Unavailable)
     }
 
     /// Serves a single append request, which the leader uses for heartbeats.

@@ -433,7 +433,7 @@ impl SnapshotFile {
     /// Fills `buffer` from `offset`. A short read means that the file is damaged.
     fn read_exactly(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let bytes_read = self.file.read_at(offset, buffer)?;
-        if bytes_read == buffer.len() { Ok(()) } else { Err(CodecError::Damaged.into()) }
+        (bytes_read == buffer.len()).ok_or(CodecError::Damaged.into())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::read_lease::ReplyBarrier;
 use super::runtime::ScopedRuntime;
+use derive_more::Display;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::NodeId;
 use dfs_metadata::{Entry, Outcome};
@@ -9,7 +10,6 @@ use openraft::type_config::alias::{
     CommittedLeaderIdOf, EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf,
 };
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::net::SocketAddr;
 
 /// The result of applying a log entry.
@@ -48,19 +48,25 @@ pub(super) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 /// A node that lost its log returns as a different member. It has forgotten the old member's votes
 /// and acknowledged entries, so it must not vote in that member's place.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    Display,
 )]
+#[display("{} (log {:016x})", self.node, self.log)]
 pub(super) struct MemberId {
     /// The metadata node.
     pub node: NodeId,
     /// The random number that identifies its log.
     pub log: u64,
-}
-
-impl fmt::Display for MemberId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (log {:016x})", self.node, self.log)
-    }
 }
 
 /// The data that the membership stores for each member.

@@ -78,7 +78,7 @@ impl LogWriter {
             .map_or(state.cluster_time, |term| self.local.clock.read(term, state.cluster_time));
         let logged_time = state.wall_time.plus(now.since(state.cluster_time));
 
-        let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
+        let membership = self.local.membership();
         let clocks = &self.local.network.clocks;
         clocks
             .majority_time(&membership, self.local.member(), logged_time)
@@ -199,7 +199,7 @@ impl LogWriter {
         // heartbeats.
         let has_quorum = self.writes.has_committed_within(QUORUM_SILENCE_MAX)
             || has_quorum(&self.local.raft().metrics().borrow_watched());
-        if has_quorum { Ok(()) } else { Err(Refusal::Unavailable) }
+        has_quorum.ok_or(Refusal::Unavailable)
     }
 
     /// Waits for a write's result. Fails if this node loses its quorum or stops applying entries.

@@ -14,7 +14,7 @@ use crate::form::{Consent, Form, FormError, Inputs, Outcome};
 use crate::route::Link;
 use crate::server::Site;
 use crate::session::Viewer;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::operation::PlannedChange;
 use dfs_client::s3::{Endpoint, discover};
 use dfs_client::{Client, WallTime, advice};
@@ -53,7 +53,7 @@ impl Call<'_> {
                 .map(|gateway| gateway.endpoint()),
         };
         endpoint.ok_or_else(|| {
-            Failure::new(FailureKind::NotFound, "no S3 gateway responds")
+            Failure::not_found("no S3 gateway responds")
                 .hint(advice!("add one with {}", "invite gateway"))
         })
     }

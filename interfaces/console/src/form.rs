@@ -7,7 +7,7 @@
 use crate::route::Route;
 use axum::body::{Body, to_bytes};
 use axum::http::request::Parts;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{ClientError, Deletion, FileName, NameBytes, ShellCommand};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::checksum::Digest;
@@ -62,7 +62,7 @@ impl Inputs {
     }
 
     pub fn required_name(&self) -> Result<FileName, Failure> {
-        self.name()?.ok_or_else(|| Failure::new(FailureKind::Usage, "nothing is selected"))
+        self.name()?.ok_or_else(|| Failure::usage("nothing is selected"))
     }
 }
 
@@ -124,8 +124,7 @@ impl Field {
         &self,
         parse: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<T, FormError> {
-        parse(self.value.trim())
-            .map_err(|error| self.refuse(Failure::new(FailureKind::Usage, error)))
+        parse(self.value.trim()).map_err(|error| self.refuse(Failure::usage(error)))
     }
 
     /// Parses the value, unless it is empty.
@@ -266,7 +265,7 @@ impl<'i> Form<'i> {
         self.button = button;
         self.command = Some(command).filter(|command| *command != ShellCommand::default());
         if self.is_outdated {
-            let failure = Failure::new(FailureKind::Refused, Refusal::SettingChanged);
+            let failure = Failure::refused(Refusal::SettingChanged);
             return Err(failure
                 .hint("nothing was saved; the form now shows the present state")
                 .into());

@@ -30,6 +30,9 @@ mod observation;
 mod page;
 mod poller;
 mod route;
+#[cfg(test)]
+#[path = "../../../client/tests/sample/replies.rs"]
+mod sample;
 mod server;
 mod session;
 mod sign_in;

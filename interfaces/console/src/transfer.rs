@@ -235,7 +235,7 @@ pub async fn upload(
 fn upload_failure(error: ClientError) -> Failure {
     let outcome = match error {
         ClientError::Source(_) => {
-            return Failure::new(FailureKind::Unavailable, "the connection stalled or broke");
+            return Failure::unavailable("the connection stalled or broke");
         }
         ClientError::Unreachable { .. } | ClientError::Unavailable { .. } => {
             "; the file may have been stored all the same"
@@ -266,10 +266,7 @@ async fn start_download(
         _ => open_version(client, &inputs).await?.1,
     };
     if file.attributes.file_type != FileType::Regular {
-        return Err(Failure::new(
-            FailureKind::Refused,
-            format_args!("{name} is not a regular file"),
-        ));
+        return Err(Failure::refused(format_args!("{name} is not a regular file")));
     }
 
     let etag = format!("\"{}\"", file.revision());

@@ -318,9 +318,7 @@ pub(crate) fn detach(path: &Path) -> Result<(), Status> {
 /// Detaches the topmost mount on `path` for as long as it meets `condition`.
 fn detach_while(path: &Path, condition: impl Fn(&MountPoint) -> bool) -> Result<(), Status> {
     while let Some(mount) = MountPoint::find(path).filter(&condition) {
-        mount
-            .unmount(Unmount::Lazy)
-            .map_err(|cause| Failure::local_file("unmount", path, &cause))?;
+        mount.unmount(Unmount::Lazy).map_err(Failure::cannot("unmount", path))?;
     }
     Ok(())
 }
@@ -331,7 +329,7 @@ pub(crate) fn remove_target(target: &Path) -> Result<(), Status> {
 
     let outcome =
         clear(&scratch_of(target)).and_then(|()| ignore_absence(std::fs::remove_dir(target)));
-    Ok(outcome.map_err(|cause| Failure::local_file("remove", target, &cause))?)
+    Ok(outcome.map_err(Failure::cannot("remove", target))?)
 }
 
 /// Returns the scratch path on which the bind mount for `target` is prepared.

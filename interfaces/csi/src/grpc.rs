@@ -154,8 +154,7 @@ impl Server {
     where
         F: Future<Output = Result<Bytes, Status>> + Send + 'static,
     {
-        let listener =
-            listen(socket).map_err(|cause| Failure::local_file("listen on", socket, &cause))?;
+        let listener = listen(socket).map_err(Failure::cannot("listen on", socket))?;
         tracing::info!(socket = %socket.display(), "serving");
 
         Ok(Server {

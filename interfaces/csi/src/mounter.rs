@@ -142,8 +142,7 @@ impl Mounter {
         records: PathBuf,
     ) -> Result<Arc<Mounter>, Failure> {
         let table = MountPoint::all();
-        let volumes = load_volumes(&records, &table)
-            .map_err(|cause| Failure::local_file("read", &records, &cause))?;
+        let volumes = load_volumes(&records, &table).map_err(Failure::cannot("read", &records))?;
 
         Ok(Arc::new(Mounter {
             secret: Arc::new(secret),
@@ -272,7 +271,7 @@ impl Mounter {
         self.wait_for_write_back(&staging).await?;
 
         ignore_absence(std::fs::remove_file(&record))
-            .map_err(|cause| Failure::local_file("delete", &record, &cause))?;
+            .map_err(Failure::cannot("delete", &record))?;
         self.volumes.lock().remove(&staging.source);
         self.volume_actors.remove(&staging.source);
 
@@ -463,7 +462,7 @@ impl Mounter {
             // may have won the race.
             let is_live =
                 self.probes.run(&self.secret.world, &volume.staging, Staging::is_live).await?;
-            return if is_live { Ok(()) } else { Err(status) };
+            return is_live.ok_or(status);
         }
 
         tracing::info!(volume = volume.request.volume_id, "mounted a volume");
@@ -482,7 +481,7 @@ impl Mounter {
 
         if MountPoint::find(&staging.path).is_none() {
             std::fs::create_dir_all(&staging.path)
-                .map_err(|cause| Failure::local_file("create", &staging.path, &cause))?;
+                .map_err(Failure::cannot("create", &staging.path))?;
         }
 
         let mut command = tokio::process::Command::new(&self.program);
@@ -500,10 +499,7 @@ impl Mounter {
         }
         command.args(options.arguments).stdin(Stdio::null());
 
-        let output = command
-            .output()
-            .await
-            .map_err(|cause| Failure::local_file("run", &self.program, &cause))?;
+        let output = command.output().await.map_err(Failure::cannot("run", &self.program))?;
         if output.status.success() {
             *volume.client_file.lock() = Some(client_file);
             return Ok(());

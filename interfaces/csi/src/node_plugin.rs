@@ -252,13 +252,13 @@ fn publish(staging: &Staging, target: &Path, options: &MountOptions) -> Result<(
         }
         None => {
             let outcome = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(target);
-            outcome.map_err(|cause| Failure::local_file("create", target, &cause))?;
+            outcome.map_err(Failure::cannot("create", target))?;
         }
     }
 
     if let Some(group) = group {
         set_first_group(&staging.path, group)
-            .map_err(|cause| Failure::local_file("set the group of", &staging.path, &cause))?;
+            .map_err(Failure::cannot("set the group of", &staging.path))?;
     }
 
     staging.bind(target, is_read_only)

@@ -99,8 +99,7 @@ impl Secret {
     fn try_open(&self) -> Result<(PathBuf, Client), Failure> {
         // Hold the lock throughout, or a concurrent call could overwrite a new Secret's files.
         let mut current_copy = self.current_copy.lock();
-        let text = small_file::read(&self.path)
-            .map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
+        let text = small_file::read(&self.path).map_err(Failure::cannot("read", &self.path))?;
         let version = digest(&text);
 
         // Reuse the client, unless the Secret has changed or one of the client's tasks has failed.

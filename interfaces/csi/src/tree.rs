@@ -16,7 +16,7 @@ use crate::adoption;
 use crate::grpc::Server;
 use crate::mounter::{Mounter, StagedVolume};
 use crate::secret::Secret;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::limit::backoff::Backoff;
 use dfs_core::types::task::TaskName;
 use dfs_supervision::supervisor::{
@@ -72,7 +72,7 @@ pub(crate) async fn run(
         Ok(supervisor) => supervisor.gave_up().await,
         Err(reason) => reason,
     };
-    Failure::new(FailureKind::Other, reason)
+    Failure::other(reason)
 }
 
 /// Builds a one-for-one tree whose children restart after [`RESTART_BACKOFF`].

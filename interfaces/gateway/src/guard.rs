@@ -221,11 +221,8 @@ fn check_expiry(expiry_seconds: i64, now: WallTime) -> S3Result<()> {
     // The latest allowed expiry is seven days from now, plus clock skew. `now` is in milliseconds.
     let expiry_max =
         (now.0 / 1000).cast_signed() + i64::from(PRESIGNED_SECONDS_MAX + CLOCK_SKEW_SECONDS_MAX);
-    if expiry_seconds <= expiry_max {
-        Ok(())
-    } else {
-        Err(s3_error!(AccessDenied, "a link or a form must expire within seven days"))
-    }
+    (expiry_seconds <= expiry_max)
+        .ok_or_else(|| s3_error!(AccessDenied, "a link or a form must expire within seven days"))
 }
 
 /// Returns the error for an `Authorization` header that is not Signature Version 4.

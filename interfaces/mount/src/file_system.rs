@@ -912,5 +912,5 @@ fn check_namespace(files: &FileSystem, name: &str) -> Result<(), Errno> {
     let is_supported = name.starts_with("user.")
         || is_acl(name)
         || (is_privileged_attribute(name) && !files.is_personal());
-    if is_supported { Ok(()) } else { Err(Errno::NOTSUP) }
+    is_supported.ok_or(Errno::NOTSUP)
 }

@@ -8,7 +8,7 @@ use crate::certificate::{CertificateDirectory, DAY, is_root_of};
 use dfs_client::PROGRAM;
 
 use dfs_client::cluster::{ClusterFile, Pem};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::rfc3339;
 use dfs_client::{Client, ClientError, ShellCommand, local_file};
 use dfs_core::types::id::{ClusterId, Role};
@@ -47,8 +47,7 @@ impl ClientFileRequest {
         name: &str,
     ) -> Result<PreparedClientFile, Failure> {
         let Some(ca_dir) = self.ca_dir.clone().or_else(|| authority_directory(&admin_file)) else {
-            return Err(Failure::new(
-                FailureKind::NotFound,
+            return Err(Failure::not_found(
                 "a client file needs the certificate authority's key, which was not found",
             )
             .hint("use --ca-dir to specify the directory that contains ca.pem and ca.key"));
@@ -63,13 +62,12 @@ impl ClientFileRequest {
         if !is_root_of(&authority, &admin_chain) {
             let message =
                 format!("the authority in {} does not belong to this cluster", ca_dir.display());
-            return Err(Failure::new(FailureKind::Usage, message)
-                .hint("choose another directory with --ca-dir"));
+            return Err(Failure::usage(message).hint("choose another directory with --ca-dir"));
         }
 
         // Issue first: this validates the name before it becomes part of a path.
         let identity = authority.issue(role, name, DAY * self.days, world.wall_clock.now());
-        let identity = identity.map_err(|error| Failure::new(FailureKind::Usage, error))?;
+        let identity = identity.map_err(Failure::usage)?;
         let path = self.output.clone().unwrap_or_else(|| format!("{name}.toml").into());
         check_free(&path)?;
         check_writable(&ca_dir)?;
@@ -134,8 +132,7 @@ impl PreparedClientFile {
         let summary = directory
             .keep(&file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?)?;
 
-        let values =
-            toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
+        let values = toml::to_string(&file).map_err(Failure::other)?;
         let text = format!(
             "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n# \
              Use it with `{PROGRAM} … --cluster FILE`, or give it a name with `{}`.\n{values}",
@@ -174,11 +171,8 @@ pub fn authority_directory(file: &ClusterFile) -> Option<PathBuf> {
 /// Fails unless a new file can be created at `path`.
 fn check_free(path: &Path) -> Result<(), Failure> {
     if path.symlink_metadata().is_ok() {
-        return Err(Failure::new(
-            FailureKind::AlreadyExists,
-            format_args!("{} already exists", path.display()),
-        )
-        .hint("choose another file with --output"));
+        return Err(Failure::already_exists(format_args!("{} already exists", path.display()))
+            .hint("choose another file with --output"));
     }
     check_writable(local_file::directory_of(path))
 }

@@ -2,7 +2,7 @@
 
 use super::{CheckResult, cluster, gateway};
 use crate::directory::MachineDirectory;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::id::Role;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::ServiceLevel;
@@ -20,10 +20,7 @@ pub async fn check(world: &World, directory: &MachineDirectory) -> Result<(), Fa
         [("the service".to_owned(), directory.service_lock())].into_iter().chain(locks)
     {
         if !lock.is_held()? {
-            return Err(Failure::new(
-                FailureKind::Unavailable,
-                format_args!("{name} is not running"),
-            ));
+            return Err(Failure::unavailable(format_args!("{name} is not running")));
         }
     }
 
@@ -49,11 +46,10 @@ pub async fn check(world: &World, directory: &MachineDirectory) -> Result<(), Fa
         findings.push(gateway::check(world, directory, &file, node).await?);
     }
     match findings.into_iter().find(|finding| finding.result == CheckResult::Problem) {
-        Some(problem) => Err(Failure::new(FailureKind::Unavailable, problem.text)),
-        None if level < ServiceLevel::Writes => Err(Failure::new(
-            FailureKind::Unavailable,
-            "too few storage or metadata nodes are working for a write",
-        )),
+        Some(problem) => Err(Failure::unavailable(problem.text)),
+        None if level < ServiceLevel::Writes => {
+            Err(Failure::unavailable("too few storage or metadata nodes are working for a write"))
+        }
         None => Ok(()),
     }
 }

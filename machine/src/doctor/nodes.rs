@@ -90,7 +90,7 @@ fn fault(cluster_nodes: &ClusterNodes, node: NodeName) -> Option<Finding> {
 mod tests {
     use super::super::CheckResult::{self, Problem, Warning};
     use super::*;
-    use dfs_client::sample::storage_node;
+    use crate::sample::storage_node;
     use dfs_core::types::id::NodeId;
     use dfs_core::wire::metadata::StorageNodeInfo;
 

@@ -9,7 +9,7 @@ use crate::enrolment::HostOptions;
 use crate::file::MachineFile;
 use crate::join::GatewayOptions;
 use dfs_client::cluster::FILE_NAME;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::s3::Credentials;
 use dfs_client::{Client, ClientError, MembershipChange, local_file};
 use dfs_core::limit::RETENTION_DAYS_MAX;
@@ -118,15 +118,14 @@ fn check_usable(directory: &MachineDirectory) -> Result<(), Failure> {
 
     match names.iter().find(is_foreign).filter(|_| !is_own) {
         None => Ok(()),
-        Some(_) if directory.path(DISK).join(FILE).exists() => Err(Failure::new(
-            FailureKind::NotFound,
+        Some(_) if directory.path(DISK).join(FILE).exists() => Err(Failure::not_found(
             format_args!("{} has the data of a cluster, but no {FILE}", directory.root().display()),
         )
         .hint(format_args!("restore it from the copy in {DISK}/"))),
-        Some(name) => Err(Failure::new(
-            FailureKind::AlreadyExists,
-            format_args!("{} has no cluster, but contains {name}", directory.root().display()),
-        )
+        Some(name) => Err(Failure::already_exists(format_args!(
+            "{} has no cluster, but contains {name}",
+            directory.root().display()
+        ))
         .hint("choose an empty directory; nothing was changed")),
     }
 }

@@ -9,7 +9,7 @@
 //! up: only this process knows why its runner failed, and the next runner reports that to the
 //! leader for `status`.
 
-use dfs_client::failure::{self, Failure, FailureKind};
+use dfs_client::failure::{self, Failure};
 use dfs_client::{
     CheckMirrorSource, Client, ClientError, ClientSettings, InodeId, MirrorRunner, RoundLimits,
 };
@@ -88,7 +88,7 @@ impl SupervisedMirror {
             children,
         };
 
-        let failure = |reason| Failure::new(FailureKind::Other, reason);
+        let failure = |reason| Failure::other(reason);
         let supervisor = Supervisor::start(&world.scope, tree, actors).await.map_err(failure)?;
         tokio::select! {
             biased;

@@ -2,7 +2,7 @@
 //! restart after a panic.
 
 use dfs_client::advice;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::task::TaskName;
 use dfs_nodes::fault::NodeFault;
 use dfs_nodes::logging::Repeats;
@@ -26,9 +26,8 @@ pub(super) fn inject_faults_on_signal(
     set_fault: impl Fn(Option<NodeFault>) + Clone + Send + 'static,
 ) -> Result<OwnedTask<()>, Failure> {
     // Listen outside the task, so that a signal during a restart is not lost.
-    let signals = signal(SignalKind::user_defined1()).map_err(|cause| {
-        Failure::new(FailureKind::Other, format_args!("cannot handle signals: {cause}"))
-    })?;
+    let signals = signal(SignalKind::user_defined1())
+        .map_err(|cause| Failure::other(format_args!("cannot handle signals: {cause}")))?;
     let signals = Arc::new(Mutex::new(signals));
 
     Ok(scope.spawn_restartable(TaskName::ChaosFaults, move || {

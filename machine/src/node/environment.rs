@@ -33,9 +33,7 @@ pub async fn with_node<T>(
 ) -> Result<T, Failure> {
     let environment = open_without_metrics(&settings, build)?;
     let scope = environment.world.scope.clone();
-    let node = dfs_nodes::start(settings, environment)
-        .await
-        .map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let node = dfs_nodes::start(settings, environment).await.map_err(Failure::other)?;
 
     let outcome = work(&node).await;
 
@@ -63,8 +61,7 @@ pub fn load_settings<T>(
     parse: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
 ) -> Result<T, Failure> {
     let text = match config {
-        Some(path) => small_file::read_text(path)
-            .map_err(|cause| Failure::local_file("read", path, &cause))?,
+        Some(path) => small_file::read_text(path).map_err(Failure::cannot("read", path))?,
         None => String::new(),
     };
 
@@ -76,5 +73,5 @@ pub fn load_settings<T>(
         .collect();
 
     let sources = Sources { file, environment, flags };
-    parse(&sources).map_err(|error| Failure::new(FailureKind::Usage, error))
+    parse(&sources).map_err(Failure::usage)
 }

@@ -2,7 +2,7 @@
 
 use crate::interrupt::Interrupt;
 use crate::lock::LockFile;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_nodes::GatewayNode;
 use dfs_nodes::settings::GatewaySettings;
 use dfs_transport::world::World;
@@ -20,7 +20,7 @@ pub async fn run(
 ) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen()?;
     let gateway = GatewayNode::start(world, settings).await;
-    let gateway = gateway.map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let gateway = gateway.map_err(Failure::other)?;
 
     let _guard = match &lock {
         Some(lock) => lock.try_acquire().await?,
@@ -29,7 +29,7 @@ pub async fn run(
 
     let outcome = tokio::select! {
         () = interrupt.received() => Ok(()),
-        error = gateway.failed() => Err(Failure::new(FailureKind::Other, error)),
+        error = gateway.failed() => Err(Failure::other(error)),
     };
     match &outcome {
         Ok(()) => tracing::info!("shutting down"),

@@ -5,7 +5,7 @@ use crate::directory::{FILE, MachineDirectory};
 use crate::label::{DiskLabel, mount_advice};
 use crate::system::Lock;
 use crate::{label, mount_point};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::id::Role;
 use dfs_nodes::Node;
 use dfs_nodes::settings::NodeSettings;
@@ -53,10 +53,7 @@ impl ServiceDisk {
     pub async fn lock(&self) -> Result<Lock, Failure> {
         let lock = self.machine.node_lock(self.label.node).try_acquire().await?;
         lock.ok_or_else(|| {
-            Failure::new(
-                FailureKind::Other,
-                "the node is being removed, or its previous process has not exited",
-            )
+            Failure::other("the node is being removed, or its previous process has not exited")
         })
     }
 
@@ -70,7 +67,7 @@ impl ServiceDisk {
             return Ok(());
         };
         let message = format!("this is the disk of {}", other.display_name_relative_to(self.label));
-        Err(Failure::new(FailureKind::LocalFile, message).hint(mount_advice()))
+        Err(Failure::local(message).hint(mount_advice()))
     }
 
     /// Reads the label on the disk. Returns `None` if it is missing or unreadable.

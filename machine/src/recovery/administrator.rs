@@ -8,7 +8,7 @@ use crate::file::MachineFile;
 use crate::recovery_key::RecoveryKey;
 use dfs_client::ClientError;
 use dfs_client::cluster::ClusterFile;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::id::Role;
 use dfs_core::wire::metadata::RecoveryAdmin;
 use dfs_nodes::settings::NodeSettings;
@@ -97,9 +97,7 @@ impl Administrator {
                 "{} is not the client file of an administrator of this cluster",
                 path.display()
             );
-            return Err(
-                Failure::new(FailureKind::Usage, message).hint("specify another one with --admin")
-            );
+            return Err(Failure::usage(message).hint("specify another one with --admin"));
         }
 
         let key =

@@ -10,7 +10,7 @@ use crate::file::MachineNode;
 use crate::node::STOP_TIMEOUT;
 use crate::probe::DiskCondition;
 use crate::system::NodeProcess;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::id::{InodeId, NodeName, Role};
 use dfs_supervision::supervisor::DynamicChildren;
 use dfs_transport::lock::Mutex;
@@ -247,7 +247,7 @@ impl ChildProcess {
             Job::Mirror(root) => self.directory.system.start_mirror(machine, *root),
         };
         let process = process.map_err(|cause| {
-            Failure::new(FailureKind::Other, format_args!("cannot start {}: {cause}", self.name()))
+            Failure::other(format_args!("cannot start {}: {cause}", self.name()))
         })?;
 
         *state = ProcessState::Running { process, healthy_from: Instant::now() + probation };
@@ -261,7 +261,7 @@ impl ChildProcess {
         let Some(status) = process.exit() else { return Ok(()) };
 
         *state = ProcessState::Down;
-        Err(Failure::new(FailureKind::Other, format_args!("{} exited ({status})", self.name())))
+        Err(Failure::other(format_args!("{} exited ({status})", self.name())))
     }
 
     /// Returns true for a node of a local test cluster. Only those have a home directory.

@@ -7,7 +7,7 @@ use crate::privileges::{Owner, Privileges, user_name};
 use crate::probe::DiskCondition;
 use crate::route::Route;
 use crate::space::DiskSpace;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::local_file::{self, directory_of, sync_directory};
 use dfs_client::{PROGRAM, ShellCommand, advice};
 use dfs_core::types::unit::ByteCount;
@@ -122,10 +122,10 @@ impl System for Linux {
         let service_user = user_name(privileges.owner.user);
 
         if accessat(CWD, parent, Access::EXEC_OK, AtFlags::EACCESS).is_err() {
-            return Err(Failure::new(
-                FailureKind::LocalFile,
-                format!("the user {service_user} cannot enter {}", parent.display()),
-            )
+            return Err(Failure::local(format!(
+                "the user {service_user} cannot enter {}",
+                parent.display()
+            ))
             .hint(
                 "choose another directory, or let that user traverse its parent directories with \
                  chmod o+x",
@@ -144,14 +144,13 @@ impl System for Linux {
             Ok(user) if user == privileges.owner.user || user == 0 && privileges.is_root() => {
                 check_writable(path)
             }
-            Ok(user) => Err(Failure::new(
-                FailureKind::LocalFile,
-                format!("{path_text} belongs to the user {}", user_name(user)),
-            )
-            .hint(advice!(
-                "choose another directory, or run: {:#}",
-                ShellCommand::new("chown").operand(&service_user).local_path(path)
-            ))),
+            Ok(user) => {
+                Err(Failure::local(format!("{path_text} belongs to the user {}", user_name(user)))
+                    .hint(advice!(
+                        "choose another directory, or run: {:#}",
+                        ShellCommand::new("chown").operand(&service_user).local_path(path)
+                    )))
+            }
         })
     }
 

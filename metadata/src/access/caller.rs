@@ -184,7 +184,7 @@ pub fn check_session(
     let has_role = !is_admin || is_administrator(&record, session.binding.is_none());
 
     let is_open = is_bound && has_role && session.history == current_history(view)?;
-    if is_open { Ok(()) } else { Err(SignOnRefusal::SessionEnded.into()) }
+    is_open.ok_or(SignOnRefusal::SessionEnded.into())
 }
 
 /// Returns the refusal for the user or administrator with this name, if it is disabled or paused.

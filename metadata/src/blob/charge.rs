@@ -78,7 +78,7 @@ pub fn update(
 pub fn check_unreported(tx: &Transaction<'_>) -> Result<(), MetadataError> {
     let is_allowed = tx.request.is_privileged
         || allotment::of_caller(tx, Resource::UnreportedBytes)? <= UNREPORTED_BYTES_MAX;
-    if is_allowed { Ok(()) } else { Err(Refusal::TooManyUploads.into()) }
+    is_allowed.ok_or(Refusal::TooManyUploads.into())
 }
 
 /// Returns the quota that an upload reserves in the directories above its target.

@@ -54,11 +54,7 @@ fn check_complete(open: &OpenBlob, chunk_size: ChunkSize, size: u64) -> Result<(
         && open.highest.map(|highest| u64::from(highest.0)) == last_index
         && open.short.map(|short| short.length) == short_length
         && open.short.is_none_or(|short| Some(u64::from(short.index.0)) == last_index);
-    if is_complete {
-        Ok(())
-    } else {
-        Err(Refusal::Incomplete { reported: open.reported, expected })
-    }
+    is_complete.ok_or(Refusal::Incomplete { reported: open.reported, expected })
 }
 
 /// Fails if a reported chunk no longer has a write quorum of replicas.
@@ -84,15 +80,12 @@ fn check_copies(
         // Repair can restore the quorum of a chunk only if at least one replica survives.
         let safe_chunks = generations.safe(view, &group, record.copies())?;
         let unsafe_chunks = group.known().without(safe_chunks);
-        if !unsafe_chunks.without(generations.surviving(view, &group)?).is_empty() {
-            return Err(Refusal::CopiesLost.into());
-        }
+        unsafe_chunks
+            .without(generations.surviving(view, &group)?)
+            .is_empty()
+            .ok_or(Refusal::CopiesLost)?;
         pending_chunks += u64::from(unsafe_chunks.count());
     }
 
-    if pending_chunks == 0 {
-        Ok(())
-    } else {
-        Err(Refusal::CopiesPending { chunks: pending_chunks }.into())
-    }
+    (pending_chunks == 0).ok_or_else(|| Refusal::CopiesPending { chunks: pending_chunks }.into())
 }

@@ -190,9 +190,7 @@ pub fn take(
         let mut has_new_chunks = false;
         for chunk in &report.chunks {
             let reported_chunk = ReportedChunk::by_client(report.epoch, chunk);
-            if !reported_chunk.has_quorum(&group, record.copies()) {
-                return Err(Refusal::BadReport.into());
-            }
+            reported_chunk.has_quorum(&group, record.copies()).ok_or(Refusal::BadReport)?;
             // A repeated report only adds replicas to the recorded chunk.
             if reported_chunk.is_known(&group) {
                 reported_chunk.merge(

@@ -67,11 +67,7 @@ pub struct RegisterNode {
 pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), MetadataError> {
     let Initialise { cluster, settings, secret, wrapping_key, level } = command.clone();
     if let Some(record) = tx.get(CLUSTER, ())? {
-        return if record.cluster.id == cluster {
-            Ok(())
-        } else {
-            Err(Refusal::WrongCluster.into())
-        };
+        return (record.cluster.id == cluster).ok_or(Refusal::WrongCluster.into());
     }
     settings.check().map_err(Refusal::from)?;
 
@@ -135,9 +131,7 @@ pub fn register(
     command: &RegisterNode,
 ) -> Result<Incarnation, MetadataError> {
     let RegisterNode { node, boot, store, address, location, class, build } = command.clone();
-    if !location.names().into_iter().all(Location::is_name) {
-        return Err(Refusal::Malformed.into());
-    }
+    location.names().into_iter().all(Location::is_name).ok_or(Refusal::Malformed)?;
     upgrade::check_build(NodeName::storage(node), build, tx.state.level)?;
 
     let previous = tx.node(node)?;

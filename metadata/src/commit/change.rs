@@ -182,11 +182,8 @@ fn check_fields(commit: &CheckedCommit) -> Result<(), Refusal> {
         CommitTarget::Object(_) | CommitTarget::Part(_) => false,
     };
 
-    if fits_mode && fits_target && (may_be_unfinished || !commit.is_unfinished) {
-        Ok(())
-    } else {
-        Err(Refusal::InconsistentCommit)
-    }
+    (fits_mode && fits_target && (may_be_unfinished || !commit.is_unfinished))
+        .ok_or(Refusal::InconsistentCommit)
 }
 
 /// Checks a commit's precondition against the file that is at its target now, if any.

@@ -364,7 +364,7 @@ pub fn create_object(
 fn check_digests(digests: &Digests) -> Result<(), Refusal> {
     let is_short =
         digests.checksum.as_ref().is_none_or(|checksum| checksum.value.len() <= CHECKSUM_BYTES_MAX);
-    if is_short { Ok(()) } else { Err(Refusal::Malformed) }
+    is_short.ok_or(Refusal::Malformed)
 }
 
 /// Fails if a nameless file, which is stored in the trash, would not fit into its quotas.

@@ -122,9 +122,7 @@ fn build_group(
     let mut group = GroupRecord::new(Epoch::FIRST, allocation::place(tx, &ids, replication)?);
     let placed_holders = group.current().select(holders).ok_or(Refusal::BadReport)?;
     // A node may have registered with another data directory since the leader checked its proof.
-    if !placed_holders.iter().all(|holder| nodes.contains(holder)) {
-        return Err(Refusal::CopiesLost.into());
-    }
+    placed_holders.iter().all(|holder| nodes.contains(holder)).ok_or(Refusal::CopiesLost)?;
 
     group.put_chunk(CHUNK.slot(), chunk.checksum);
     group.add_holders(CHUNK.slot(), &placed_holders);
@@ -244,9 +242,7 @@ pub fn store(tx: &mut Transaction<'_>, small: &SmallBlob) -> Result<BlobRecord, 
     if tx.counters.time > until || !tx.counters.is_reserved(blob.number) {
         return Err(Refusal::TokenExpired.into());
     }
-    if !(1..=REPLICATION_MAX).contains(&replication) {
-        return Err(Refusal::Malformed.into());
-    }
+    (1..=REPLICATION_MAX).contains(&replication).ok_or(Refusal::Malformed)?;
 
     let group = build_group(tx, nodes, replication, chunk, chunk_size)?;
     tx.put_group(blob.number, CHUNK.group(), &group, replication)?;

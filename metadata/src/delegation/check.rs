@@ -80,5 +80,5 @@ pub fn check_delegations(view: &dyn StateReader) -> Result<(), StateError> {
 }
 
 fn require(is_sound: bool, row: DamagedRecord) -> Result<(), DamagedRecord> {
-    if is_sound { Ok(()) } else { Err(row) }
+    is_sound.ok_or(row)
 }

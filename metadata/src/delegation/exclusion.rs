@@ -73,5 +73,5 @@ fn check_covered(tx: &Transaction<'_>, writes: &WriteSet) -> Result<(), Metadata
         is_covered = !revocation::has_conflict(&tx.state, id, writes)?;
     }
 
-    if is_covered { Ok(()) } else { Err(Refusal::DelegationLost.into()) }
+    is_covered.ok_or(Refusal::DelegationLost.into())
 }

@@ -73,9 +73,7 @@ pub fn inherit(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), Metad
 
     // A deferred directory must inherit, because the mount may have deferred changes in it too.
     if tx.request.fence.is_some() {
-        if !index::delegate(tx, id, directory)? {
-            return Err(Refusal::DelegationLost.into());
-        }
+        index::delegate(tx, id, directory)?.ok_or(Refusal::DelegationLost)?;
     } else if can_grow(&record) && is_available(tx, directory)? {
         index::delegate(tx, id, directory)?;
     }

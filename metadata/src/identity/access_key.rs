@@ -195,9 +195,7 @@ pub fn import(
 ) -> Result<(), MetadataError> {
     // This also refuses the command when it is replayed from a backup, where its secret is a
     // placeholder. The recovery then draws a new secret.
-    if !made_with(secret, &tx.state)?.contains(&true) {
-        return Err(Refusal::NotFound.into());
-    }
+    made_with(secret, &tx.state)?.contains(&true).ok_or(Refusal::NotFound)?;
 
     tx.put(SECRETS, (), &SecretRecord { keys: secret, ..SecretRecord::read(&tx.state)? });
     Ok(())

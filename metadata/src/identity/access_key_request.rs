@@ -44,7 +44,7 @@ pub fn revoke(
 ///
 /// S3 gateway requests (`is_signed`) are refused, so that a stolen key cannot create more keys.
 fn require_owner(access: &Access<'_>, user: &str) -> Result<(), Refusal> {
-    if access.owns(user) && !access.is_signed() { Ok(()) } else { Err(Refusal::NotPermitted) }
+    (access.owns(user) && !access.is_signed()).ok_or(Refusal::NotPermitted)
 }
 
 /// Checks that the caller may add this key. Only an administrator can import a key.

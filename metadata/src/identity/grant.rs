@@ -14,9 +14,7 @@ pub fn apply(
     request: &ChangeGrant,
 ) -> Result<ChangedGrant, MetadataError> {
     let ChangeGrant { ref directory, ref principal, added, removed } = *request;
-    if !level_4::can_store(tx, added) {
-        return Err(Refusal::Malformed.into());
-    }
+    level_4::can_store(tx, added).ok_or(Refusal::Malformed)?;
     let removed = if level_4::can_store(tx, removed) { removed } else { removed.broadened() };
 
     // Adding rights needs a user who was not removed. Otherwise, a valid name is enough.

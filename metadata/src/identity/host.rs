@@ -143,7 +143,7 @@ fn check_roles(invited: &InvitedRole, nodes: &[(Role, KeyId)]) -> Result<(), Ref
         InvitedRole::Gateway => count(Role::Gateway) == 1 && nodes.len() == 1,
         InvitedRole::User(_) | InvitedRole::Admin(_) => nodes.is_empty(),
     };
-    if fits { Ok(()) } else { Err(JoinRefusal::OtherRole.into()) }
+    fits.ok_or(JoinRefusal::OtherRole.into())
 }
 
 /// Returns the recorded holder of a key, or `None` if the key is new.
@@ -412,9 +412,7 @@ pub fn describe(
     tx: &mut Transaction<'_>,
     DescribeHost { name, description }: &DescribeHost,
 ) -> Result<(), MetadataError> {
-    if !HOSTS.contains(&tx.state, name.clone())? {
-        return Err(JoinRefusal::UnknownHost.into());
-    }
+    HOSTS.contains(&tx.state, name.clone())?.ok_or(JoinRefusal::UnknownHost)?;
     tx.put(HOST_DESCRIPTIONS, name.clone(), description);
     Ok(())
 }

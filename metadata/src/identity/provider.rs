@@ -45,9 +45,7 @@ pub fn check_provider(provider: &Provider) -> Result<(), Refusal> {
         && ExternalIdentity::is_part(&provider.issuer)
         && !provider.client_id.is_empty()
         && encoding::size(provider) <= PROVIDER_BYTES_MAX;
-    if !is_valid {
-        return Err(SignOnRefusal::InvalidProvider.into());
-    }
+    is_valid.ok_or(SignOnRefusal::InvalidProvider)?;
 
     for (_, group) in &provider.group_map {
         user::check_name(group)?;

@@ -32,9 +32,7 @@ pub fn authenticate(
 ) -> Result<SignerRights, MetadataError> {
     if let Signer::Temporary(token) = signer {
         let secret = query::token_secret(view)?.ok_or(Refusal::Unavailable)?;
-        if !token.is_authentic(&secret) {
-            return Err(BucketRefusal::NoSuchAccessKey.into());
-        }
+        token.is_authentic(&secret).ok_or(BucketRefusal::NoSuchAccessKey)?;
         // Report the expiry even if the parent has been removed since.
         check_expiry(Some(token.key.expires), now)?;
     }
@@ -114,9 +112,7 @@ pub fn issue_temporary_key(
     random: u128,
     now: WallTime,
 ) -> Result<AccessKey, MetadataError> {
-    if !TEMPORARY_KEY_SECONDS.contains(&limits.seconds) {
-        return Err(Refusal::Malformed.into());
-    }
+    TEMPORARY_KEY_SECONDS.contains(&limits.seconds).ok_or(Refusal::Malformed)?;
     if let Some(scope) = &limits.scope {
         scope.check().map_err(BucketRefusal::Scope)?;
         level_4::check_scope(view, scope)?;

@@ -12,7 +12,7 @@ use dfs_core::wire::metadata::{CallerInfo, ListUsers, UserInfo};
 
 /// Fails unless `name` is a valid name for a user or group.
 pub fn check_name(name: &str) -> Result<(), Refusal> {
-    if Principal::is_name(name) { Ok(()) } else { Err(Refusal::Malformed) }
+    Principal::is_name(name).ok_or(Refusal::Malformed)
 }
 
 /// Fails if a user name is invalid, or belonged to a removed user.

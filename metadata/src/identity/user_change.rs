@@ -136,11 +136,7 @@ pub fn limit_object_locks(
 
 /// Fails if the user's maximum S3 object lock retention (`lock_days`) is too long.
 fn check_settings(settings: &UserSettings) -> Result<(), Refusal> {
-    if u64::from(settings.lock_days) <= RETENTION_DAYS_MAX {
-        Ok(())
-    } else {
-        Err(Refusal::Malformed)
-    }
+    (u64::from(settings.lock_days) <= RETENTION_DAYS_MAX).ok_or(Refusal::Malformed)
 }
 
 /// Revokes a user's name, and deletes its record and its access keys.

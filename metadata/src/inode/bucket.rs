@@ -130,7 +130,7 @@ pub fn check_move(
         && fence::is_round_in(tx, from, to)?
         && versioned_above(tx, to)? == bucket
         && usage::of_tree(&tx.state, moved.inode())?.files == 0;
-    if is_exempt { Ok(()) } else { Err(BucketRefusal::Sealed.into()) }
+    is_exempt.ok_or(BucketRefusal::Sealed.into())
 }
 
 /// Fails with [`Refusal::CrossesMark`] if a directory takes hard links into or out of a bucket.

@@ -160,5 +160,5 @@ pub fn drop_outdated(extended: &mut ExtendedAttributes, is_outdated: fn(&str) ->
 
 /// Fails with [`Refusal::TooLarge`] if the extended attributes exceed the size limit.
 pub fn check_size(extended: &ExtendedAttributes) -> Result<(), Refusal> {
-    if extended.bytes() <= EXTENDED_ATTRIBUTES_BYTES_MAX { Ok(()) } else { Err(Refusal::TooLarge) }
+    (extended.bytes() <= EXTENDED_ATTRIBUTES_BYTES_MAX).ok_or(Refusal::TooLarge)
 }

@@ -103,7 +103,7 @@ pub fn check_same(
 ) -> Result<(), MetadataError> {
     let is_same =
         first == second || above(view, first)?.nearest() == above(view, second)?.nearest();
-    if is_same { Ok(()) } else { Err(Refusal::CrossesMark.into()) }
+    is_same.ok_or(Refusal::CrossesMark.into())
 }
 
 /// Checks that an inode may move from the directory `from` to the directory `to`.

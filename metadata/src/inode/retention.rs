@@ -181,9 +181,7 @@ pub fn set(
     if let Some(old) = in_force(tx, object, governance) {
         let is_extension =
             retention.is_some_and(|new| new.mode == old.mode && new.until >= old.until);
-        if !is_extension {
-            return Err(BucketRefusal::Locked.into());
-        }
+        is_extension.ok_or(BucketRefusal::Locked)?;
         length_ms = length_ms.max(remaining_ms(tx, object));
     }
 
@@ -249,11 +247,7 @@ pub fn start(
     requested_lock: ObjectLock,
 ) -> Result<(), MetadataError> {
     let Some(bucket @ &BucketInfo { locking: Some(locking), .. }) = bucket else {
-        return if requested_lock == ObjectLock::default() {
-            Ok(())
-        } else {
-            Err(BucketRefusal::NoLocking.into())
-        };
+        return (requested_lock == ObjectLock::default()).ok_or(BucketRefusal::NoLocking.into());
     };
     check_allowed(tx, bucket, requested_lock)?;
 

@@ -93,7 +93,7 @@ impl Entry {
     /// # Errors
     /// [`Refusal::TooLarge`] if the entry encodes to more than [`COMMAND_BYTES_MAX`] bytes.
     pub fn check_size(&self) -> Result<(), Refusal> {
-        if encoding::size(self) <= COMMAND_BYTES_MAX { Ok(()) } else { Err(Refusal::TooLarge) }
+        (encoding::size(self) <= COMMAND_BYTES_MAX).ok_or(Refusal::TooLarge)
     }
 
     /// Returns the lowest format level whose builds can decode the entry.
@@ -108,7 +108,7 @@ impl Entry {
     /// [`Refusal::LevelTooLow`].
     pub fn check_level(&self, level: FormatLevel) -> Result<(), Refusal> {
         let needed = self.level();
-        if needed <= level { Ok(()) } else { Err(Refusal::LevelTooLow { needed, level }) }
+        (needed <= level).ok_or(Refusal::LevelTooLow { needed, level })
     }
 
     /// Returns a digest of the request.

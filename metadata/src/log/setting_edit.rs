@@ -77,5 +77,5 @@ fn check_unchanged(view: &dyn StateReader, edit: &EditSetting) -> Result<(), Met
         NewSetting::UserQuota(request) => SettingDigest::of(&user(&request.name)?.settings.quota),
         NewSetting::BucketLimit(request) => SettingDigest::of(&user(&request.user)?.buckets_max),
     };
-    if current == edit.seen { Ok(()) } else { Err(Refusal::SettingChanged.into()) }
+    (current == edit.seen).ok_or(Refusal::SettingChanged.into())
 }

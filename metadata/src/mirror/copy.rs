@@ -23,9 +23,7 @@ pub fn record(tx: &mut Transaction<'_>, request: &RecordMirrorCopy) -> Result<()
     else {
         return Err(MirrorRefusal::NotSource.into());
     };
-    if !source.users.contains(&tx.request.user) {
-        return Err(MirrorRefusal::OtherUser.into());
-    }
+    source.users.contains(&tx.request.user).ok_or(MirrorRefusal::OtherUser)?;
 
     let now = role::now(tx);
     let copy = source.targets.entry(tx.request.user.clone()).or_insert(role::missing_since(now));

@@ -44,9 +44,7 @@ pub fn record_originals(
             Err(MetadataError::Refused(_)) => false,
             Err(error) => return Err(error),
         };
-        if !is_in_round {
-            return Err(MirrorRefusal::Superseded.into());
-        }
+        is_in_round.ok_or(MirrorRefusal::Superseded)?;
 
         if request.reuses_buckets {
             withdraw_grants(tx, request.root, copy)?;
@@ -141,9 +139,7 @@ pub fn list_marked_copies(
 ) -> Result<MarkedCopies, MetadataError> {
     access.require(&FileTarget::Inode(root), Right::List)?;
     let role = target_role(access.view, root)?;
-    if !access.owns(&role.user) {
-        return Err(MirrorRefusal::OtherUser.into());
-    }
+    access.owns(&role.user).ok_or(MirrorRefusal::OtherUser)?;
 
     let original_of = |copy: InodeId| -> Result<Option<InodeId>, StateError> {
         let record = ORIGINALS.get(access.view, copy)?;

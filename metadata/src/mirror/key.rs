@@ -86,5 +86,5 @@ pub fn check_mirror_key(
 
     let is_needed = is_open_to_mirrors(method)
         || (user.starts_with(TARGET_USER_PREFIX) && AT_TARGET.contains(&method));
-    if is_needed { Ok(()) } else { Err(Refusal::NotPermitted.into()) }
+    is_needed.ok_or(Refusal::NotPermitted.into())
 }

@@ -39,9 +39,7 @@ pub fn take_snapshot(
     else {
         return Err(MirrorRefusal::NotSource.into());
     };
-    if !source.users.contains(&tx.request.user) {
-        return Err(MirrorRefusal::OtherUser.into());
-    }
+    source.users.contains(&tx.request.user).ok_or(MirrorRefusal::OtherUser)?;
     if is_unconfirmed {
         return Err(MirrorRefusal::Unconfirmed.into());
     }
@@ -195,10 +193,8 @@ pub fn set_facts(
     } else {
         record.first_link().map(|link| link.directory)
     };
-    let Some(directory) = directory else { return Err(MirrorRefusal::Superseded.into()) };
-    if !fence::is_round_in(tx, directory, directory)? {
-        return Err(MirrorRefusal::Superseded.into());
-    }
+    let directory = directory.ok_or(MirrorRefusal::Superseded)?;
+    fence::is_round_in(tx, directory, directory)?.ok_or(MirrorRefusal::Superseded)?;
 
     let is_valid = |digests: &Digests| {
         digests.checksum.as_ref().is_none_or(|checksum| checksum.value.len() <= CHECKSUM_BYTES_MAX)
@@ -249,5 +245,5 @@ fn check_version_unchanged(
     let old_digests = object::digests_of(request.inode, version);
     let is_unchanged = file.extended.has_same_headers(&request.extended)
         && request.digests.as_ref().is_none_or(|digests| *digests == old_digests);
-    if is_new || is_unchanged { Ok(()) } else { Err(BucketRefusal::Sealed.into()) }
+    (is_new || is_unchanged).ok_or(BucketRefusal::Sealed.into())
 }

@@ -65,9 +65,7 @@ pub fn record(tx: &mut Transaction<'_>, request: &RecordSetup) -> Result<(), Met
     }
     let is_valid =
         |entry: &SetupEntry| entry.is_valid() && level_4::can_store(tx, entry.item.rights());
-    if !request.entries.iter().all(is_valid) {
-        return Err(Refusal::Malformed.into());
-    }
+    request.entries.iter().all(is_valid).ok_or(Refusal::Malformed)?;
 
     let root_record = tx.get(ROOTS, root)?.ok_or(MirrorRefusal::NotTarget)?;
     let target = root_record.target().ok_or(MirrorRefusal::NotTarget)?;

@@ -84,9 +84,7 @@ pub fn accept_mirror_report(
     let status = status(access.view, root::directory(access.view, &FileTarget::Inode(root))?)?;
 
     let target = status.target().ok_or(MirrorRefusal::NotTarget)?;
-    if !access.owns(&target.user) {
-        return Err(MirrorRefusal::OtherUser.into());
-    }
+    access.owns(&target.user).ok_or(MirrorRefusal::OtherUser)?;
     // Only an administrator may take the mirror over from the process that runs it.
     if claim == RunnerClaim::TakeOver {
         access.require_admin()?;

@@ -34,11 +34,7 @@ pub fn check_write_scope(
 ) -> Result<(), MetadataError> {
     let requester = Requester::of(tx)?;
     let scope = VersionScope::of(&tx.state, &requester, key.bucket, &key.text(), right)?;
-    if rights_above(tx, key)?.has(right) && scope.covers(version) {
-        Ok(())
-    } else {
-        Err(BucketRefusal::Denied.into())
-    }
+    (rights_above(tx, key)?.has(right) && scope.covers(version)).ok_or(BucketRefusal::Denied.into())
 }
 
 /// Creates the directory of a key, or replaces its headers, user metadata and tags.
@@ -48,9 +44,7 @@ pub fn put_directory(
 ) -> Result<StoredObject, MetadataError> {
     let PutDirectory { key, condition, extended } = request;
     let bucket = bucket::existing(&tx.state, key.bucket)?;
-    if !key.is_directory {
-        return Err(Refusal::Malformed.into());
-    }
+    key.is_directory.ok_or(Refusal::Malformed)?;
     object::check_write(&tx.state, key, condition)?;
 
     let make =

@@ -49,9 +49,7 @@ pub fn open_object(
             &key.text(),
             Right::ReadHistory,
         )?;
-        if !scope.covers(&object_version) {
-            return Err(BucketRefusal::Denied.into());
-        }
+        scope.covers(&object_version).ok_or(BucketRefusal::Denied)?;
     }
 
     let summary =

@@ -65,7 +65,7 @@ impl StateReader for TrackedView<'_> {
             _ => end,
         };
 
-        if can_reveal_change && limit > 0 && !table::is_empty(start, end) {
+        if can_reveal_change && limit > 0 && !table::is_empty_range(start, end) {
             let range = (start.map(<[u8]>::to_vec), end.map(<[u8]>::to_vec));
             self.read_set.borrow_mut().ranges.push(range);
         }

@@ -46,9 +46,7 @@ pub fn abandon(
 ) -> Result<AbandonedReference, MetadataError> {
     let Abandon { reference: id, lost: lost_group } = command.request;
     let reference = existing(tx, id)?;
-    if !reference.keeps(&tx.state, lost_group.0)? {
-        return Err(Refusal::NotFound.into());
-    }
+    reference.keeps(&tx.state, lost_group.0)?.ok_or(Refusal::NotFound)?;
 
     // A chunk is lost if the present nodes can neither read it nor decode it from parity.
     let domains_if_present = |node| command.present.contains(&node).then(Domains::default);

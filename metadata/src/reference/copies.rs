@@ -26,9 +26,7 @@ pub fn set(
     let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
     let reference =
         FoundReference::read(&tx.state, &grace, request.reference)?.ok_or(Refusal::NotFound)?;
-    if !reference.role.kind().follows_replication() {
-        return Err(Refusal::NotFound.into());
-    }
+    reference.role.kind().follows_replication().ok_or(Refusal::NotFound)?;
 
     let name = reference.name(&tx.state)?;
     let before = reference.record.copies();
@@ -71,9 +69,7 @@ pub fn set(
         }
         ReferenceRecord::Past(PastFile { snapshot, inode, record }) => {
             let new_record = InodeRecord { body: InodeBody::File(version, redundancy), ..record };
-            if !past::rewrite_inode(tx, snapshot, inode, &new_record)? {
-                return Err(Refusal::NotFound.into());
-            }
+            past::rewrite_inode(tx, snapshot, inode, &new_record)?.ok_or(Refusal::NotFound)?;
             inode
         }
         ReferenceRecord::Upload(..) => return Err(Refusal::NotFound.into()),

@@ -147,9 +147,7 @@ pub(super) fn restore(
 ) -> Result<(), MetadataError> {
     let mut claims = tx.get(CLAIMS, inode)?.unwrap_or_default();
     check_space(tx, &claims, count(&locks))?;
-    if !can_add(&tx.state, session, inode, &locks)? {
-        return Err(Refusal::SessionEnded.into());
-    }
+    can_add(&tx.state, session, inode, &locks)?.ok_or(Refusal::SessionEnded)?;
 
     let old_count = 0;
     recount(tx, record, old_count, count(&locks))?;
@@ -183,7 +181,7 @@ fn check_space(
         }
     }
 
-    if total + reserve <= FILE_LOCKS_MAX { Ok(()) } else { Err(Refusal::TooManyLocks.into()) }
+    (total + reserve <= FILE_LOCKS_MAX).ok_or(Refusal::TooManyLocks.into())
 }
 
 /// Updates the lock totals of a session and its user when a claim changes, and checks the limits.

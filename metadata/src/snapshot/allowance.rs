@@ -50,7 +50,7 @@ pub fn check_retained_bytes(tx: &Transaction<'_>, root: InodeId) -> Result<(), M
     };
 
     let is_allowed = fits(tx, &[root], lowest_quota)? && fits_imposed_quotas(tx, root)?;
-    if is_allowed { Ok(()) } else { Err(SnapshotRefusal::KeepTooMuch.into()) }
+    is_allowed.ok_or(SnapshotRefusal::KeepTooMuch.into())
 }
 
 /// Returns true if `root` has no imposed quota, or all of the caller's roots that have one fit.

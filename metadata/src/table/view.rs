@@ -138,7 +138,7 @@ impl StateReader for StateOverlay<'_> {
 
         // The overlay may delete rows from a page of the base, so keep reading until there are
         // enough.
-        while pairs.len() < limit && !is_empty(as_slice(&start), end) {
+        while pairs.len() < limit && !is_empty_range(as_slice(&start), end) {
             let page = self.base.scan(as_slice(&start), end, limit)?;
             // A full page covers the keys up to its last one. A short page covers all keys up to
             // `end`.
@@ -178,8 +178,9 @@ fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
     bound.as_ref().map(Vec::as_slice)
 }
 
-/// Returns true if no key can be between the two bounds.
-pub(crate) fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
+/// Returns true if no key can be between the bounds. Ordered maps may panic on such ranges.
+#[must_use]
+pub fn is_empty_range(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
     match (start, end) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
         (Bound::Included(start), Bound::Included(end)) => start > end,

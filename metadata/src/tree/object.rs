@@ -174,7 +174,7 @@ impl FoundObject {
             && !condition.if_none_match.as_ref().is_some_and(matches)
             && condition.size.is_none_or(|size| size == self.size())
             && condition.modified_second.is_none_or(|expected| expected == modified_second);
-        if is_satisfied { Ok(()) } else { Err(BucketRefusal::ConditionFailed) }
+        is_satisfied.ok_or(BucketRefusal::ConditionFailed)
     }
 }
 

@@ -96,11 +96,8 @@ pub fn last_directory(view: &dyn StateReader, path: &FilePath) -> Result<InodeId
 /// Fails unless `start` is a directory in the tree.
 pub fn check_start(view: &dyn StateReader, start: InodeId) -> Result<(), MetadataError> {
     let is_in_tree = |record: InodeRecord| record.directory().is_some() && record.links() > 0;
-    if start == InodeId::ROOT || inodes::get(view, start)?.is_some_and(is_in_tree) {
-        Ok(())
-    } else {
-        Err(Refusal::DirectoryGone.into())
-    }
+    (start == InodeId::ROOT || inodes::get(view, start)?.is_some_and(is_in_tree))
+        .ok_or(Refusal::DirectoryGone.into())
 }
 
 /// Fails if `component` is the reserved, read-only name under which `directory` shows its

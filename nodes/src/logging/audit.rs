@@ -30,7 +30,7 @@ pub struct AuditLog {
 impl AuditLog {
     /// Creates the file if necessary. Fails if it cannot be written.
     pub fn open(path: &Path) -> Result<AuditLog, Failure> {
-        append_to(path).map_err(|cause| Failure::local_file("write", path, &cause))?;
+        append_to(path).map_err(Failure::cannot("write", path))?;
         Ok(AuditLog { path: path.to_owned(), lost_lines: Mutex::new(0) })
     }
 }
@@ -72,7 +72,7 @@ impl<S: Subscriber> Layer<S> for AuditLog {
             && *lost_lines == 0
         {
             let _ = writeln!(
-                std::io::stderr(),
+                io::stderr(),
                 "cannot write {}: {}; the audit log is losing lines",
                 self.path.display(),
                 plain(cause)

@@ -2,7 +2,6 @@
 
 use crate::settings::NodeSettings;
 use dfs_client::failure::Failure;
-use dfs_client::failure::FailureKind;
 use dfs_core::types::id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -58,8 +57,7 @@ impl Members {
         match self.0.get(&settings.node) {
             // With port 0, the node's real address is not known yet, so accept any.
             Some(address) if *address == own_address || own_address.port() == 0 => Ok(()),
-            _ => Err(Failure::new(
-                FailureKind::Usage,
+            _ => Err(Failure::usage(
                 "--members does not include this node, or lists a different address for it",
             )
             .hint(format_args!("add {}={own_address} to --members", settings.node))),

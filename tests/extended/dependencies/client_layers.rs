@@ -86,7 +86,7 @@ fn first_word(text: &str) -> &str {
     text.split(|letter: char| !letter.is_alphanumeric() && letter != '_').next().unwrap_or_default()
 }
 
-/// Reads all sources of `client`, except the crate's root and the samples for tests.
+/// Reads all sources of `client`, except the crate's root.
 fn read_sources() -> Vec<SourceFile> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("client/src");
     let mut pending = vec![root.clone()];
@@ -104,7 +104,7 @@ fn read_sources() -> Vec<SourceFile> {
         }
     }
 
-    sources.retain(|file| file.path != "lib.rs" && file.path != "sample.rs");
+    sources.retain(|file| file.path != "lib.rs");
     sources
 }
 

@@ -5,7 +5,7 @@ pub mod verdict;
 mod workload;
 
 use crate::launcher::Launcher;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{ClientSettings, ShellCommand, World};
 use dfs_core::types::id::{NodeName, Role};
 use dfs_machine::interrupt::Interrupt;
@@ -92,7 +92,7 @@ impl Chaos {
                 ShellCommand::dfs("chaos").operand(fault.to_string()).operand("storage-2")
             ),
         };
-        Err(Failure::new(FailureKind::Usage, message))
+        Err(Failure::usage(message))
     }
 
     /// Injects the faults, undoes them, and checks the workload's files.

@@ -10,7 +10,7 @@ mod journal;
 
 use crate::launcher::{DEV_USER, Launcher, Lifetime, ReadyCluster, RequestedShape};
 use crate::s3_connection::Connection;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::local_file::{Links, to_read};
 use dfs_client::report::words::speed_summary;
 use dfs_client::s3::Request;
@@ -86,7 +86,7 @@ impl DemoDirectory {
     ) -> Result<DemoDirectory, Failure> {
         let path = std::env::temp_dir().join(format!("dfs-demo-{:016x}", world.entropy.number()));
         let result = DirBuilder::new().mode(0o700).create(&path);
-        result.map_err(|cause| Failure::local_file("create directory", &path, &cause))?;
+        result.map_err(Failure::cannot("create directory", &path))?;
 
         let launcher = Launcher::new(world, &path.join("cluster"), lifetime, program)?;
         Ok(DemoDirectory { path, launcher, keep: lifetime == Lifetime::Independent })
@@ -127,8 +127,7 @@ async fn play(
     let leader = NodeName::metadata(client.admin().status().await?.leader.node);
     let nodes = client.admin().nodes().await?.storage;
     let fullest = nodes.iter().max_by_key(|node| node.load.map_or(0, |load| load.chunk_count));
-    let fullest = fullest
-        .ok_or_else(|| Failure::new(FailureKind::Other, "the cluster has no storage node"))?;
+    let fullest = fullest.ok_or_else(|| Failure::other("the cluster has no storage node"))?;
     for (name, role) in [
         (leader, "the metadata leader"),
         (NodeName::storage(fullest.address.node), "a storage node"),
@@ -147,8 +146,7 @@ async fn play(
     download(world, &client, name, &copy, expected, journal).await?;
 
     // Show that writes, snapshots and S3 also work without the killed nodes.
-    let second_name = FileName::new(format!("{DEGRADED}/{name}"))
-        .map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let second_name = FileName::new(format!("{DEGRADED}/{name}")).map_err(Failure::other)?;
     upload(world, &client, file, &second_name, journal).await?;
     overwrite_and_restore(&client, &second_name, journal).await?;
     download(world, &client, &second_name, &copy, expected, journal).await?;
@@ -226,10 +224,9 @@ async fn get_object(
         .await?;
 
     if Digest(hasher.finalize().into()) != expected {
-        return Err(Failure::new(
-            FailureKind::Integrity,
-            format_args!("the gateway returned different data for {name}"),
-        ));
+        return Err(Failure::integrity(format_args!(
+            "the gateway returned different data for {name}"
+        )));
     }
 
     journal.add(
@@ -250,7 +247,7 @@ async fn upload(
 ) -> Result<(), Failure> {
     let start = Instant::now();
     let source = FileSource::open_with(&world.scope, file, to_read(Links::Followed)).await;
-    let source = source.map_err(|cause| Failure::local_file("read", file, &cause))?;
+    let source = source.map_err(Failure::cannot("read", file))?;
 
     let progress = (journal.new_progress)("uploading", &name.to_string());
     let request = UploadRequest::new(name.clone(), world.wall_clock.now());
@@ -283,12 +280,9 @@ async fn download(
     let duration = start.elapsed();
 
     let digest = sha256(world, copy).await?;
-    std::fs::remove_file(copy).map_err(|cause| Failure::local_file("remove", copy, &cause))?;
+    std::fs::remove_file(copy).map_err(Failure::cannot("remove", copy))?;
     if digest != expected {
-        return Err(Failure::new(
-            FailureKind::Integrity,
-            format_args!("the contents of {name} have changed"),
-        ));
+        return Err(Failure::integrity(format_args!("the contents of {name} have changed")));
     }
 
     journal.add(
@@ -314,11 +308,8 @@ async fn sha256(world: &World, path: &Path) -> Result<Digest, Failure> {
         }
     };
 
-    let result = world
-        .scope
-        .blocking(hash)
-        .await
-        .map_err(|_| Failure::new(FailureKind::Other, "the demo was stopped"))?;
+    let result =
+        world.scope.blocking(hash).await.map_err(|_| Failure::other("the demo was stopped"))?;
     result.map_err(|cause: std::io::Error| Failure::local_file("read", path, &cause))
 }
 

@@ -33,7 +33,7 @@ pub use port::PortReservations;
 pub use shape::{RequestedShape, Shape};
 use std::net::SocketAddr;
 
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_transport::world::World;
@@ -118,8 +118,7 @@ impl Launcher {
         program: Program,
     ) -> Result<Launcher, Failure> {
         let own_path = Path::new("/proc/self/exe");
-        let executable = std::env::current_exe()
-            .map_err(|cause| Failure::local_file("find", own_path, &cause))?;
+        let executable = std::env::current_exe().map_err(Failure::cannot("find", own_path))?;
         let layout = Layout::of(directory)?;
         format::check_directory(&Linux, layout.root())?;
 
@@ -230,7 +229,7 @@ impl Launcher {
         if new.is_encrypted() != old.is_encrypted() {
             let message =
                 format!("the cluster in {} is not encrypted", self.layout.root().display());
-            return Err(Failure::new(FailureKind::Usage, message)
+            return Err(Failure::usage(message)
                 .hint("only a new cluster can be; use another name or directory with --cluster"));
         }
 
@@ -244,7 +243,7 @@ impl Launcher {
             format!(" --hosts {}", old.hosts())
         };
         let message = format!("the cluster in {} has {old}", self.layout.root().display());
-        Err(Failure::new(FailureKind::Usage, message).hint(format_args!(
+        Err(Failure::usage(message).hint(format_args!(
             "use -m {metadata} -s {storage} -g {gateways}{hosts}, or another name or directory \
              with --cluster"
         )))
@@ -257,7 +256,7 @@ impl Launcher {
         if !self.layout.is_empty()? {
             let message =
                 format!("{} contains other files and no cluster", self.layout.root().display());
-            return Err(Failure::new(FailureKind::AlreadyExists, message)
+            return Err(Failure::already_exists(message)
                 .hint("use another name or directory with --cluster"));
         }
 
@@ -291,10 +290,10 @@ impl Launcher {
     /// Reads `cluster.toml`. Fails if the directory has no cluster.
     fn record(&self) -> Result<ClusterRecord, Failure> {
         ClusterRecord::read(&self.layout.record())?.ok_or_else(|| {
-            Failure::new(
-                FailureKind::NotFound,
-                format_args!("there is no cluster in {}", self.layout.root().display()),
-            )
+            Failure::not_found(format_args!(
+                "there is no cluster in {}",
+                self.layout.root().display()
+            ))
             .hint(advice!("start one with {}, or choose another with --cluster", "cluster up"))
         })
     }
@@ -307,8 +306,7 @@ impl Launcher {
         }
 
         let message = format!("there is no node {name}: the cluster has {}", record.shape);
-        Err(Failure::new(FailureKind::NotFound, message)
-            .hint(advice!("{} lists all nodes", "cluster status")))
+        Err(Failure::not_found(message).hint(advice!("{} lists all nodes", "cluster status")))
     }
 
     /// Returns the last `count` lines of a node's log.
@@ -316,7 +314,7 @@ impl Launcher {
         // Fail if the cluster has no such node.
         self.record_with(name)?;
         let path = self.layout.log(name);
-        log_file::tail(&path, count).map_err(|error| Failure::local_file("read", &path, &error))
+        log_file::tail(&path, count).map_err(Failure::cannot("read", &path))
     }
 
     /// Returns the last log message of a crashed node.
@@ -349,7 +347,7 @@ impl Launcher {
         if !removed.is_empty() {
             let message =
                 format!("{name} is not in service: {}", explain_refusal(&Refusal::NodeRemoved));
-            return Err(Failure::new(FailureKind::Other, message));
+            return Err(Failure::other(message));
         }
 
         // Replace the certificate-signing key if a disaster recovery lost it.
@@ -382,8 +380,7 @@ impl Launcher {
             return Launcher::new(world, path, Lifetime::Independent, program);
         }
 
-        let path =
-            std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))?;
+        let path = std::path::absolute(path).map_err(Failure::cannot("find", path))?;
         let layout = Layout::of(path.parent().unwrap_or(&path))?;
         // Accept only the cluster's own client file. Another file in its directory may describe a
         // different cluster.
@@ -391,11 +388,8 @@ impl Launcher {
             return Launcher::new(world, layout.root(), Lifetime::Independent, program);
         }
 
-        Err(Failure::new(
-            FailureKind::Usage,
-            format_args!("{} does not belong to a local cluster", path.display()),
-        )
-        .hint("choose the directory of a local cluster with --cluster, or unset DFS_CLUSTER"))
+        Err(Failure::usage(format_args!("{} does not belong to a local cluster", path.display()))
+            .hint("choose the directory of a local cluster with --cluster, or unset DFS_CLUSTER"))
     }
 }
 

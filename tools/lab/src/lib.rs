@@ -9,6 +9,9 @@ pub mod chaos;
 pub mod demo;
 pub mod launcher;
 mod s3_connection;
+#[cfg(test)]
+#[path = "../../../client/tests/sample/replies.rs"]
+mod sample;
 mod table;
 
 pub use table::LayOut;

@@ -113,7 +113,7 @@ impl Connection {
                 self.endpoint,
                 plain(&cause)
             );
-            Failure::new(FailureKind::Unavailable, message).hint(advice!(
+            Failure::unavailable(message).hint(advice!(
                 "see {} and {}",
                 "cluster status",
                 "cluster logs"

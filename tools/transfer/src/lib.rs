@@ -21,6 +21,9 @@ mod preservation;
 mod relay;
 mod root;
 mod run;
+#[cfg(test)]
+#[path = "../../../client/tests/sample/replies.rs"]
+mod sample;
 mod save;
 mod scan;
 mod side;

@@ -3,7 +3,7 @@
 pub mod download;
 pub mod upload;
 
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -26,11 +26,10 @@ pub fn check_target(
     if sources == 1 || is_directory {
         return Ok(());
     }
-    Err(Failure::new(FailureKind::Usage, format_args!("the target {target} is not a directory"))
-        .hint(
-            "with several sources, give a directory as the last argument; end it with / if it is \
+    Err(Failure::usage(format_args!("the target {target} is not a directory")).hint(
+        "with several sources, give a directory as the last argument; end it with / if it is \
              new",
-        ))
+    ))
 }
 
 /// Fails if two sources have the same target, where one would replace the other.
@@ -41,10 +40,10 @@ pub fn check_distinct<T: Ord>(
     let mut unique_targets = BTreeSet::new();
     for target in targets {
         if let Some(duplicate) = unique_targets.replace(target) {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                format_args!("several sources would become {}", display(&duplicate)),
-            )
+            return Err(Failure::usage(format_args!(
+                "several sources would become {}",
+                display(&duplicate)
+            ))
             .hint("give them different targets, in separate commands"));
         }
     }
@@ -54,6 +53,7 @@ pub fn check_distinct<T: Ord>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dfs_client::failure::FailureKind;
 
     #[test]
     fn the_last_of_several_arguments_is_the_target() {

@@ -3,7 +3,7 @@
 
 use crate::exclusion::Exclusions;
 use crate::side::Side;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::mount_point::{MountPoint, MountSource};
 use dfs_core::types::name::NameBytes;
 use std::os::unix::ffi::OsStrExt;
@@ -27,7 +27,7 @@ pub fn check(source: &Side, target: &Side, exclusions: &Exclusions) -> Result<()
 
     let is_mounted = matches!(source, Side::Local(_)) || matches!(target, Side::Local(_));
     let reason = if is_mounted { ", because the cluster is mounted there" } else { "" };
-    Err(Failure::new(FailureKind::Usage, format_args!("{source} and {target} overlap{reason}"))
+    Err(Failure::usage(format_args!("{source} and {target} overlap{reason}"))
         .hint("choose directories that do not contain each other"))
 }
 
@@ -36,7 +36,7 @@ pub fn check_copy(source: &Side, target: &Side) -> Result<(), Failure> {
     if source.shares_cluster_with(target) && target.prefix().starts_with(&source.prefix()) {
         let message =
             format!("cannot copy {source} to {target}: the target is inside {source} itself");
-        return Err(Failure::new(FailureKind::AlreadyExists, message).hint("choose another name"));
+        return Err(Failure::already_exists(message).hint("choose another name"));
     }
     Ok(())
 }

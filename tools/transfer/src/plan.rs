@@ -6,7 +6,7 @@
 
 use crate::entry::{Entry, EntryAttributes, FileNode, Node, is_edited, parent};
 use crate::preservation::{DirectoryGoal, Preservation, TargetDirectory};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::Omissions;
 use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::FileType;
@@ -302,7 +302,7 @@ impl Planner {
         if self.rules.keeps_newer && target.attributes.modified > source.attributes.modified {
             if target.is_lost {
                 let reason = "the target's file is newer, but its data is lost or on offline nodes";
-                self.plan.failures.push((path, Failure::new(FailureKind::Integrity, reason)));
+                self.plan.failures.push((path, Failure::integrity(reason)));
             } else {
                 self.plan.unchanged += 1;
             }
@@ -492,10 +492,9 @@ impl Planner {
         } else {
             "the target has a directory with this name; --delete replaces it"
         };
-        self.plan.failures.push((
-            directory.without_slash().into(),
-            Failure::new(FailureKind::AlreadyExists, reason),
-        ));
+        self.plan
+            .failures
+            .push((directory.without_slash().into(), Failure::already_exists(reason)));
     }
 
     /// Records that an entry of the parent directory of `path` may change.

@@ -101,11 +101,8 @@ impl<'a> RootGuard<'a> {
         let Some(current) = identify_if_visible(world, self.side).await? else { return Ok(()) };
 
         let known = self.identity.replace(current);
-        if current.is_some() && (current == known || self.was_emptied(known).await?) {
-            Ok(())
-        } else {
-            Err(self.loss())
-        }
+        (current.is_some() && (current == known || self.was_emptied(known).await?))
+            .ok_or_else(|| self.loss())
     }
 
     /// Fails if the root's path no longer leads to the same directory.
@@ -148,7 +145,7 @@ impl<'a> RootGuard<'a> {
         let current = mount_points(self.side);
         let Some(path) = self.mount_points.difference(&current).next() else { return Ok(()) };
         let message = format!("{path} in {} was unmounted during the transfer", self.side);
-        Err(Failure::new(FailureKind::LocalFile, message)
+        Err(Failure::local(message)
             .hint("the copy may be incomplete; mount it or exclude it, and run the command again"))
     }
 }

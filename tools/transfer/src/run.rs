@@ -22,7 +22,7 @@ use crate::side::Side;
 use crate::surplus::SurplusPaths;
 use crate::update::FileUpdates;
 use crate::{Comparison, Goal, Transfer, overlap};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::Omissions;
 use dfs_core::types::name::NameBytes;
 use feed::Feed;
@@ -48,7 +48,7 @@ impl<'a> Transfer<'a> {
         async move {
             let Transfer { world, source, target, options, .. } = self;
             if let (Side::Local(_), Side::Local(_)) = (source, target) {
-                return Err(Failure::new(FailureKind::Usage, "both directories are local"));
+                return Err(Failure::usage("both directories are local"));
             }
 
             let exclusions = self.exclusions()?;

@@ -6,7 +6,7 @@ use crate::local::{attribute, hard_link, link, special_file};
 use crate::observer::{Outcome, SaveObserver, Transferred};
 use crate::preservation::Preservation;
 use bytes::Bytes;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::local_file::{Links, blocking, directory_of, to_read};
 use dfs_client::report::Omissions;
 use dfs_client::{
@@ -206,8 +206,7 @@ impl<'a> Saver<'a> {
         let kept = self.kept.clone();
         let open = move || {
             let part = PartFile::resume(&target, &source, &leftovers, &kept, &entropy)?;
-            let partial_copy =
-                part.written().map_err(|cause| Failure::local_file("read", &target, &cause))?;
+            let partial_copy = part.written().map_err(Failure::cannot("read", &target))?;
             Ok::<_, Failure>((part, partial_copy))
         };
         let (part, partial_copy) = blocking(self.world, open).await??;
@@ -264,10 +263,7 @@ impl<'a> Saver<'a> {
     /// Returns the path that a symbolic link contains.
     async fn read_link(&self, file: &FileInfo) -> Result<PathBuf, Failure> {
         if file.size > link::TARGET_BYTES_MAX {
-            return Err(Failure::new(
-                FailureKind::Refused,
-                "the path in this symbolic link is too long",
-            ));
+            return Err(Failure::refused("the path in this symbolic link is too long"));
         }
 
         let mut reader = self.client.download(file, &DownloadRequest::default())?;
@@ -296,7 +292,7 @@ impl<'a> Saver<'a> {
         let result =
             blocking(self.world, move || link::replace(&path, &temporary, &target, modified))
                 .await?;
-        let is_new = result.map_err(|cause| Failure::local_file("write", out, &cause))?;
+        let is_new = result.map_err(Failure::cannot("write", out))?;
 
         self.update_attributes(file, out).await?;
         Ok(if is_new { Outcome::Copied } else { Outcome::Unchanged }.into())
@@ -314,7 +310,7 @@ impl<'a> Saver<'a> {
             special_file::replace(&path, &temporary, file_type, mode, modified)
         })
         .await?;
-        let is_new = result.map_err(|cause| Failure::local_file("create", out, &cause))?;
+        let is_new = result.map_err(Failure::cannot("create", out))?;
 
         self.update_attributes(file, out).await?;
         Ok(if is_new { Outcome::Copied } else { Outcome::Unchanged }.into())
@@ -336,9 +332,7 @@ impl<'a> Saver<'a> {
             let attributes = preservation.of_existing(&source, &attribute::read(&entry)?);
             attribute::write(&entry, &attributes, preservation.copies_everything())
         };
-        blocking(self.world, update)
-            .await?
-            .map_err(|cause| Failure::local_file("change", out, &cause))
+        blocking(self.world, update).await?.map_err(Failure::cannot("change", out))
     }
 
     /// Returns an unused name next to `out`, for a link or a special file that is then renamed.
@@ -448,7 +442,7 @@ async fn write_sparse(
                 "{} exists, and a salvaged file never replaces one",
                 NameBytes::from(out.as_os_str())
             );
-            return Err(Failure::new(FailureKind::AlreadyExists, message)
+            return Err(Failure::already_exists(message)
                 .hint("choose another local path, or move that file away"));
         }
 
@@ -461,7 +455,7 @@ async fn write_sparse(
             file.write_all(&bytes).map(|()| file)
         };
         let result = blocking(world, write).await?;
-        file = result.map_err(|cause| Failure::local_file("write", out, &cause))?;
+        file = result.map_err(Failure::cannot("write", out))?;
         progress.advanced(length);
     }
     Ok(reader.lost_ranges().to_vec())

@@ -125,7 +125,7 @@ pub async fn describe_implicit_directories(
         let lookup = async { cluster.tree.find(cluster.name(&entry.path)?).await };
         entry.node = match lookup.await.map_err(Failure::from) {
             Ok(Some(ListEntry::Directory(directory))) => Node::Directory(directory.into()),
-            Ok(_) => Node::Vanished(Failure::new(FailureKind::NotFound, "no such directory")),
+            Ok(_) => Node::Vanished(Failure::not_found("no such directory")),
             Err(failure) if failure.kind == FailureKind::Unavailable => return Err(failure),
             Err(failure) => Node::Unreadable(failure),
         };
@@ -301,7 +301,7 @@ impl LocalScan {
             // An invalid name or a broken link fails only this entry, not the whole directory.
             let node = match (metadata, self.check_name(&path)) {
                 _ if self.exclusions.matches(&path) => Node::Excluded,
-                (_, Err(error)) => Node::Unreadable(Failure::new(FailureKind::LocalFile, error)),
+                (_, Err(error)) => Node::Unreadable(Failure::local(error)),
                 (Err(cause), _) if has_vanished => Node::Vanished(self.unreadable(&path, &cause)),
                 (Err(cause), _) if is_followed => Node::Unreadable(self.unreadable(&path, &cause)),
                 (metadata, Ok(())) => {
@@ -350,10 +350,7 @@ impl LocalScan {
     /// relative path for one in the source.
     fn unreadable(&self, path: &NameBytes, cause: &io::Error) -> Failure {
         match self.role {
-            Role::Source { .. } => Failure::new(
-                FailureKind::LocalFile,
-                format_args!("cannot read it: {}", plain(cause)),
-            ),
+            Role::Source { .. } => Failure::local(format_args!("cannot read it: {}", plain(cause))),
             Role::Target => Failure::local_file(
                 "read",
                 &self.root.join(OsStr::from_bytes(path.without_slash())),
@@ -416,7 +413,7 @@ fn ctime(metadata: &Metadata) -> FileTime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_client::sample::file_info;
+    use crate::sample::file_info;
     use dfs_core::wire::metadata::FileType;
 
     const FILES: [&str; 6] = ["a.b/c", "a/b/c/d", "a/b/e", "a/skip/x/y", "a/skip/z", "a0"];

@@ -541,8 +541,8 @@ fn make_writable(directory: &File) {
 mod tests {
     use super::*;
     use crate::preservation::Fidelity;
+    use crate::sample::names;
     use crate::{Direction, SaveOptions};
-    use dfs_client::sample::names;
     use dfs_core::types::time::FileTime;
 
     #[test]

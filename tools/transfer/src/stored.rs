@@ -2,7 +2,7 @@
 
 use crate::entry::EntryAttributes;
 use crate::preservation::Preservation;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{ClientError, FileInfo, FileName, Preserve, Replace, Tree};
 use dfs_core::wire::metadata::{FilePath, ListEntry};
 
@@ -26,7 +26,7 @@ pub async fn copy_within_cluster(
 #[must_use]
 pub fn lost_source(name: &FileName) -> Failure {
     let message = format!("{name} cannot be read: its data is lost or on offline nodes");
-    Failure::new(FailureKind::Integrity, message)
+    Failure::integrity(message)
 }
 
 /// Returns true unless [`complete`] would change the attributes of other hard links too.

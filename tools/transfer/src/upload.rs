@@ -145,7 +145,7 @@ impl LocalFile<'_> {
             Ok(None)
         } else {
             let message = format!("{} already exists, but cannot be read", request.name);
-            Err(Failure::new(FailureKind::AlreadyExists, message)
+            Err(Failure::already_exists(message)
                 .hint("its data is lost or on offline nodes; replace it with --overwrite"))
         }
     }
@@ -224,7 +224,7 @@ impl Uploader<'_> {
         let attributes = if node.attributes.file_type == FileType::Regular {
             let source = source.insert(open_scanned_file(world, path, links).await?);
             let result = source.inspect(attribute::read).await;
-            result.map_err(|cause| Failure::local_file("read", path, &cause))?
+            result.map_err(Failure::cannot("read", path))?
         } else {
             node.entry_attributes()
         };
@@ -301,7 +301,7 @@ impl Uploader<'_> {
         let content = if request.attributes.file_type == FileType::Symlink {
             let owned_path = path.to_owned();
             let target = blocking(self.world, move || owned_path.read_link()).await?;
-            let target = target.map_err(|cause| Failure::local_file("read", path, &cause))?;
+            let target = target.map_err(Failure::cannot("read", path))?;
             Bytes::from(target.into_os_string().into_vec())
         } else {
             Bytes::new()
@@ -411,9 +411,7 @@ async fn open_scanned_file(
 ) -> Result<FileSource, Failure> {
     let result = FileSource::open_with(&world.scope, path, to_read(links)).await;
     result.map_err(|cause| match Errno::from_io_error(&cause) {
-        Some(Errno::LOOP) => {
-            Failure::new(FailureKind::LocalFile, "a symbolic link has replaced it")
-        }
+        Some(Errno::LOOP) => Failure::local("a symbolic link has replaced it"),
         _ => Failure::local_file("read", path, &cause),
     })
 }

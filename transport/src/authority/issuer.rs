@@ -61,9 +61,7 @@ impl Authority {
     /// [`AuthorityError::NotARoot`] unless the text contains a root's certificate and key.
     pub fn from_recovery_pem(text: &str) -> Result<Authority, AuthorityError> {
         let is_root = certificate_der(text).is_ok_and(|der| is_recovery_root(&der));
-        if !is_root {
-            return Err(AuthorityError::NotARoot);
-        }
+        is_root.ok_or(AuthorityError::NotARoot)?;
 
         // The same text contains both the certificate and the key.
         Authority::from_pem(text, text).map_err(|_| AuthorityError::NotARoot)

@@ -160,13 +160,12 @@ pub(crate) fn identify(
         .quic()
         .peer_identity()
         .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-    let Some(chain) = chain.filter(|chain| !chain.is_empty()) else {
-        return Err(UnreachableReason::PeerCertificate(CertificateFault::Missing));
-    };
+    let chain = chain
+        .filter(|chain| !chain.is_empty())
+        .ok_or(UnreachableReason::PeerCertificate(CertificateFault::Missing))?;
 
-    let Some(certificate) = PeerCertificate::of_chain(&chain) else {
-        return Err(UnreachableReason::PeerCertificate(CertificateFault::Unnamed));
-    };
+    let certificate = PeerCertificate::of_chain(&chain)
+        .ok_or(UnreachableReason::PeerCertificate(CertificateFault::Unnamed))?;
     if certificate.peer.domain != shared.identity.peer().domain {
         return Err(UnreachableReason::PeerCertificate(CertificateFault::OtherDomain));
     }

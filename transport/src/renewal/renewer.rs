@@ -185,11 +185,7 @@ impl Renewer {
             .into_iter()
             .filter(|member| Some(member.node) != identity.peer().node())
         {
-            let to = Destination {
-                address: member.address,
-                role: Role::Metadata,
-                node: Some(member.node),
-            };
+            let to = Destination::metadata(member.node, member.address);
             calls.push(async move {
                 peers.call(&to, ConnectionClass::Control, request, deadline).await
             });

@@ -3,7 +3,6 @@
 use super::{ACKNOWLEDGING_METHODS, NamespaceServer};
 use dfs_core::limit::METADATA_ATTEMPT_MS;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::Role;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{ForwardRequest, ServeForwarded};
 use dfs_transport::endpoint::InboundRequest;
@@ -44,7 +43,7 @@ impl NamespaceServer<'_> {
             _ => return Err(Refusal::NotLeader { leader }),
         };
 
-        let destination = Destination { address, role: Role::Metadata, node: Some(node) };
+        let destination = Destination::metadata(node, address);
         let client = inbound.peer.name.clone();
         let role = inbound.peer.role;
         let forwarded = ServeForwarded {

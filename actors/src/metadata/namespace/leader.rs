@@ -73,7 +73,7 @@ impl LeaderHandle {
     pub(super) async fn check_space_for(&self, key: RequestKey) -> Result<(), Refusal> {
         let Err(refusal) = self.raft.check_space().await else { return Ok(()) };
         let was_executed = self.raft.look_up(move |view| meta::was_executed(view, key)).await?;
-        if was_executed { Ok(()) } else { Err(refusal) }
+        was_executed.ok_or(refusal)
     }
 
     /// Writes a request that adds records, if the metadata has free space for them.

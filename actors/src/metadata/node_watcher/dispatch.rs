@@ -34,14 +34,14 @@ impl WatcherArguments {
         }
 
         match inbound.method {
-            Register::METHOD => match self.register(node, &inbound, watcher).await {
-                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
-            Heartbeat::METHOD => match self.heartbeat(node, &inbound, watcher).await {
-                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
+            Register::METHOD => {
+                let outcome = self.register(node, &inbound, watcher).await;
+                inbound.exchange.respond(outcome).await;
+            }
+            Heartbeat::METHOD => {
+                let outcome = self.heartbeat(node, &inbound, watcher).await;
+                inbound.exchange.respond(outcome).await;
+            }
             CheckInventory::METHOD => {
                 let request = inbound.decode::<CheckInventory>();
                 let deadline = inbound.deadline;
@@ -49,39 +49,36 @@ impl WatcherArguments {
 
                 let comparison = async { self.check_inventory(node, request?, deadline).await };
                 let outcome = exchange.keep_alive_while(Box::pin(comparison)).await;
-                match outcome {
-                    Ok(reply) => drop(exchange.reply(&reply).await),
-                    Err(refusal) => drop(exchange.refuse(refusal).await),
-                }
+                exchange.respond(outcome).await;
             }
-            CheckWrites::METHOD => match self.check_writes(node, &inbound).await {
-                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
-            DropCopies::METHOD => match self.drop_copies(node, &inbound).await {
-                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
-            FetchRevocations::METHOD => match self.sign_revocations(&inbound).await {
-                Ok(page) => drop(inbound.exchange.reply(&page).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
-            FetchRoster::METHOD => match self.sign_roster().await {
-                Ok(roster) => drop(inbound.exchange.reply(&roster).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
-            UnwrapKey::METHOD => match self.unwrap_key(node, &inbound).await {
-                Ok(key) => drop(inbound.exchange.reply(&key).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
-            ReturnRevocations::METHOD => match self.restore_revocations(node, &inbound).await {
-                Ok(()) => drop(inbound.exchange.reply(&()).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
-            ReportRevocations::METHOD => match self.record_list_returned(node, &inbound).await {
-                Ok(()) => drop(inbound.exchange.reply(&()).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
+            CheckWrites::METHOD => {
+                let outcome = self.check_writes(node, &inbound).await;
+                inbound.exchange.respond(outcome).await;
+            }
+            DropCopies::METHOD => {
+                let outcome = self.drop_copies(node, &inbound).await;
+                inbound.exchange.respond(outcome).await;
+            }
+            FetchRevocations::METHOD => {
+                let outcome = self.sign_revocations(&inbound).await;
+                inbound.exchange.respond(outcome).await;
+            }
+            FetchRoster::METHOD => {
+                let outcome = self.sign_roster().await;
+                inbound.exchange.respond(outcome).await;
+            }
+            UnwrapKey::METHOD => {
+                let outcome = self.unwrap_key(node, &inbound).await;
+                inbound.exchange.respond(outcome).await;
+            }
+            ReturnRevocations::METHOD => {
+                let outcome = self.restore_revocations(node, &inbound).await;
+                inbound.exchange.respond(outcome).await;
+            }
+            ReportRevocations::METHOD => {
+                let outcome = self.record_list_returned(node, &inbound).await;
+                inbound.exchange.respond(outcome).await;
+            }
             _ => drop(inbound.exchange.refuse(Refusal::UnknownMethod).await),
         }
     }

@@ -63,9 +63,7 @@ fn scheme_of(algorithm: Algorithm) -> Option<Scheme> {
 
 fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifier>> {
     let scheme = scheme_of(*algorithm).ok_or(ErrorKind::InvalidAlgorithm)?;
-    if !key.family().algorithms().contains(algorithm) {
-        return Err(ErrorKind::InvalidSignature.into());
-    }
+    key.family().algorithms().contains(algorithm).ok_or(ErrorKind::InvalidSignature)?;
     Ok(Box::new(RingVerifier { algorithm: *algorithm, scheme, key: key.clone() }))
 }
 

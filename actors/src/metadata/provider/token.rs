@@ -40,9 +40,7 @@ impl<'t> UnverifiedToken<'t> {
             .map_err(|_| SignOnRefusal::Malformed)?;
         // The header of a readable token fails to decode if its algorithm is `none` or unknown.
         let header = jsonwebtoken::decode_header(text).map_err(|_| SignOnRefusal::Algorithm)?;
-        if !signature::is_allowed(header.alg) {
-            return Err(SignOnRefusal::Algorithm);
-        }
+        signature::is_allowed(header.alg).ok_or(SignOnRefusal::Algorithm)?;
         // No extension is understood (RFC 7515, section 4.1.11).
         if header.crit.is_some() {
             return Err(SignOnRefusal::Malformed);

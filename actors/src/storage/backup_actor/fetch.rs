@@ -111,7 +111,7 @@ impl BackupFetcher {
     async fn compare_header(&self, tip: BackupCursor) -> Result<(), BackupError> {
         let Some(position) = tip.header_to_compare() else { return Ok(()) };
         let page = self.page(Some(position)).await?;
-        if tip.matches_header(&page) { Ok(()) } else { Err(LogMismatch.into()) }
+        tip.matches_header(&page).ok_or(LogMismatch.into())
     }
 
     async fn page(&self, position: Option<BackupPosition>) -> Result<BackupPage, BackupError> {

@@ -494,7 +494,7 @@ impl BackupHolder {
 
     /// Fails if the metadata was recovered while a part of `chain` was fetched.
     fn check_history(&self, chain: Chain) -> Result<(), BackupError> {
-        if chain.history == self.history() { Ok(()) } else { Err(BackupError::Gone) }
+        (chain.history == self.history()).ok_or(BackupError::Gone)
     }
 
     /// Runs `work` on the store. After an error, the store is opened again before the next job.

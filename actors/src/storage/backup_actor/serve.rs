@@ -18,14 +18,14 @@ impl BackupArguments {
     /// Serves one request of a recovery.
     pub(super) async fn serve(self, inbound: InboundRequest) {
         match inbound.method {
-            ListBackups::METHOD => match self.list(&inbound).await {
-                Ok(list) => drop(inbound.exchange.reply(&list).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
-            DownloadBackup::METHOD => match self.read_part(&inbound).await {
-                Ok(part) => drop(inbound.exchange.reply(&part).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
+            ListBackups::METHOD => {
+                let outcome = self.list(&inbound).await;
+                inbound.exchange.respond(outcome).await;
+            }
+            DownloadBackup::METHOD => {
+                let outcome = self.read_part(&inbound).await;
+                inbound.exchange.respond(outcome).await;
+            }
             _ => drop(inbound.exchange.refuse(Refusal::UnknownMethod).await),
         }
     }
@@ -41,7 +41,7 @@ impl BackupArguments {
 
         let members = self.roster().await.map_or_default(|signed| signed.roster.members);
         let is_member = members.iter().any(|member| Some(member.node) == inbound.peer.node());
-        if is_member { Ok(()) } else { Err(Refusal::NotPermitted) }
+        is_member.ok_or(Refusal::NotPermitted)
     }
 
     async fn roster(&self) -> Option<SignedRoster> {

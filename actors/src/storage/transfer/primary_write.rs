@@ -628,7 +628,7 @@ impl<'a> Replication<'a> {
             self.forwards[index] = None;
         }
 
-        if self.is_quorum_possible() { Ok(()) } else { Err(self.no_quorum_error()) }
+        self.is_quorum_possible().ok_or_else(|| self.no_quorum_error())
     }
 
     /// Makes the local replica durable while the other nodes do the same, and waits for a quorum.

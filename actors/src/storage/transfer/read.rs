@@ -91,9 +91,7 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
 
 /// Checks the number of reads, and that each token lets `peer` read the chunk's blob or its group.
 fn authorize(node: &StorageNode, peer: &PeerIdentity, request: &ReadChunks) -> Result<(), Refusal> {
-    if !(1..=READS_PER_REQUEST_MAX).contains(&request.reads.len()) {
-        return Err(Refusal::Malformed);
-    }
+    (1..=READS_PER_REQUEST_MAX).contains(&request.reads.len()).ok_or(Refusal::Malformed)?;
 
     let client = &peer.client_name();
     request.reads.iter().try_for_each(|read| {

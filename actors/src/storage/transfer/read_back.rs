@@ -235,9 +235,7 @@ pub async fn read_from_disk(
             break;
         }
     }
-    if !is_disk_readable {
-        return Err(Refusal::ChunkUnreadable);
-    }
+    is_disk_readable.ok_or(Refusal::ChunkUnreadable)?;
 
     // Try the chunk one last time, because the disk may have come back online just before the test.
     match read(key).await {

@@ -122,7 +122,7 @@ fn authorize(node: &StorageNode, source: NodeId, request: &WriteReplica) -> Resu
     let is_length_valid = (1..=placement.chunk_size.bytes()).contains(&length);
 
     let is_valid = primary == Some(source) && is_in_placement && is_length_valid;
-    if is_valid { Ok(()) } else { Err(Refusal::Malformed) }
+    is_valid.ok_or(Refusal::Malformed)
 }
 
 /// Answers the offer of a chunk, and stores the chunk unless this node already has it.

@@ -3,7 +3,6 @@
 use super::{grant_table, principal_name};
 use crate::command::connect::ClusterArgs;
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use clap::Args;
 use clap::builder::TypedValueParser;
@@ -86,14 +85,11 @@ pub struct GrantArgs {
 
 impl GrantArgs {
     pub fn run(self) -> Result<(), Failure> {
-        run_with_client(
-            |world| self.cluster.of([&self.path])?.client(world),
-            async |_, client| {
-                let lines = grant(client, &self.path, self.to.principal(), self.allow).await?;
-                lines.into_iter().for_each(note);
-                Ok(())
-            },
-        )
+        self.cluster.of([&self.path])?.run(async |_, client| {
+            let lines = grant(client, &self.path, self.to.principal(), self.allow).await?;
+            lines.into_iter().for_each(note);
+            Ok(())
+        })
     }
 }
 
@@ -114,14 +110,11 @@ pub struct RevokeArgs {
 
 impl RevokeArgs {
     pub fn run(self) -> Result<(), Failure> {
-        run_with_client(
-            |world| self.cluster.of([&self.path])?.client(world),
-            async |_, client| {
-                let lines = revoke(client, &self.path, self.from.principal(), self.rights).await?;
-                lines.into_iter().for_each(note);
-                Ok(())
-            },
-        )
+        self.cluster.of([&self.path])?.run(async |_, client| {
+            let lines = revoke(client, &self.path, self.from.principal(), self.rights).await?;
+            lines.into_iter().for_each(note);
+            Ok(())
+        })
     }
 }
 
@@ -140,13 +133,13 @@ pub struct GrantsArgs {
 
 impl GrantsArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let (access, links) = run_with_client(
-            |world| self.cluster.of([&self.path])?.client(world),
-            async |_, client| match client.grants().effective(self.path.target()).await {
-                Err(ClientError::NotFound { .. }) => Err(self.path.not_found()),
-                access => Ok((access?, link_count(client, &self.path).await?)),
-            },
-        )?;
+        let (access, links) =
+            self.cluster.of([&self.path])?.run(async |_, client| {
+                match client.grants().effective(self.path.target()).await {
+                    Err(ClientError::NotFound { .. }) => Err(self.path.not_found()),
+                    access => Ok((access?, link_count(client, &self.path).await?)),
+                }
+            })?;
         let EffectiveAccess { applying: mut grants, below, exposure } = access;
 
         if links > 1 {

@@ -3,11 +3,10 @@
 use super::{names, principal_name};
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::operation::user::check_were_members;
 use dfs_client::report::GroupMembersReport;
 use dfs_client::{Client, MembershipChange, World, advice};
@@ -88,27 +87,22 @@ impl GroupsArgs {
         | GroupsVerb::List { cluster, .. }
         | GroupsVerb::Remove { cluster, .. }) = &self.verb;
 
-        run_with_client(
-            |world| cluster.client(world),
-            async |world, client| match &self.verb {
-                GroupsVerb::Add { group, users, .. } => {
-                    let new_members =
-                        client.users().set_membership(group, users, MembershipChange::Add).await?;
-                    note(format_args!(
-                        "added {} to {group}",
-                        count(new_members.len() as u64, "user", "users")
-                    ));
-                    Ok(())
-                }
-                GroupsVerb::List { json, .. } => list(client, *json).await,
-                GroupsVerb::Remove { group, users, yes, .. } if users.is_empty() => {
-                    remove_group(world, client, group, *yes).await
-                }
-                GroupsVerb::Remove { group, users, .. } => {
-                    remove_members(client, group, users).await
-                }
-            },
-        )
+        cluster.run(async |world, client| match &self.verb {
+            GroupsVerb::Add { group, users, .. } => {
+                let new_members =
+                    client.users().set_membership(group, users, MembershipChange::Add).await?;
+                note(format_args!(
+                    "added {} to {group}",
+                    count(new_members.len() as u64, "user", "users")
+                ));
+                Ok(())
+            }
+            GroupsVerb::List { json, .. } => list(client, *json).await,
+            GroupsVerb::Remove { group, users, yes, .. } if users.is_empty() => {
+                remove_group(world, client, group, *yes).await
+            }
+            GroupsVerb::Remove { group, users, .. } => remove_members(client, group, users).await,
+        })
     }
 }
 
@@ -160,10 +154,9 @@ async fn remove_group(
     let principal = Principal::Group(group.into());
     let grant_count = client.grants().of(&principal).await?.len();
     if members.is_empty() && grant_count == 0 {
-        return Err(Failure::new(
-            FailureKind::NotFound,
-            format_args!("the group {group} has no members and no grants"),
-        )
+        return Err(Failure::not_found(format_args!(
+            "the group {group} has no members and no grants"
+        ))
         .hint(advice!("see {}", "groups list")));
     }
 
@@ -171,7 +164,7 @@ async fn remove_group(
     let grants = count(grant_count as u64, "grant", "grants");
     let question = format!("remove the group {group}, with {users} and {grants}? [y/N] ");
     if !is_confirmed && !confirmed(world, question).await? {
-        return Err(Failure::new(FailureKind::Other, "the group was not removed"));
+        return Err(Failure::other("the group was not removed"));
     }
 
     client.grants().revoke_all(&principal).await?;

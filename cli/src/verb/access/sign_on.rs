@@ -2,11 +2,10 @@
 
 use super::principal_name;
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::labelled;
 use clap::{ArgGroup, Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::input::byte_limit;
 use dfs_client::{Client, advice};
 use dfs_core::wire::metadata::{
@@ -195,26 +194,23 @@ impl SignOnArgs {
             | SignOnVerb::Unbind { cluster, .. } => cluster,
         };
 
-        run_with_client(
-            |world| cluster.client(world),
-            async |_, client| match &self.verb {
-                SignOnVerb::Add(arguments) => arguments.run(client).await,
-                SignOnVerb::List { json, .. } => list(client, *json).await,
-                SignOnVerb::Remove { issuer, .. } => {
-                    client.sign_on().remove_provider(issuer).await?;
-                    note(format_args!("removed {issuer}; its users remain until you remove them"));
-                    Ok(())
-                }
-                SignOnVerb::Bind { user, subject, issuer, .. } => {
-                    bind(client, user, subject, issuer.clone()).await
-                }
-                SignOnVerb::Unbind { user, .. } => {
-                    client.sign_on().bind(user, None).await?;
-                    note(format_args!("{user} is a local user"));
-                    Ok(())
-                }
-            },
-        )
+        cluster.run(async |_, client| match &self.verb {
+            SignOnVerb::Add(arguments) => arguments.run(client).await,
+            SignOnVerb::List { json, .. } => list(client, *json).await,
+            SignOnVerb::Remove { issuer, .. } => {
+                client.sign_on().remove_provider(issuer).await?;
+                note(format_args!("removed {issuer}; its users remain until you remove them"));
+                Ok(())
+            }
+            SignOnVerb::Bind { user, subject, issuer, .. } => {
+                bind(client, user, subject, issuer.clone()).await
+            }
+            SignOnVerb::Unbind { user, .. } => {
+                client.sign_on().bind(user, None).await?;
+                note(format_args!("{user} is a local user"));
+                Ok(())
+            }
+        })
     }
 }
 
@@ -228,9 +224,7 @@ impl AddArgs {
         }
 
         let secret = match &self.client_secret_file {
-            Some(path) => {
-                small_file::read(path).map_err(|cause| Failure::local_file("read", path, &cause))?
-            }
+            Some(path) => small_file::read(path).map_err(Failure::cannot("read", path))?,
             None => Vec::new(),
         };
         let secret = ClientSecret(secret.trim_ascii().to_vec());
@@ -270,7 +264,7 @@ impl AddArgs {
 /// Reads the certificates in a PEM file. It ignores private keys, which must not reach the cluster.
 fn read_authorities(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     let invalid = |cause: &dyn std::fmt::Display| {
-        Failure::new(FailureKind::Usage, format_args!("cannot use {}: {cause}", path.display()))
+        Failure::usage(format_args!("cannot use {}: {cause}", path.display()))
     };
 
     let text = small_file::read(path).map_err(|error| invalid(&error))?;
@@ -294,7 +288,7 @@ async fn bind(
         (Some(issuer), _) => issuer,
         (None, [provider]) => provider.issuer.clone(),
         (None, _) => {
-            return Err(Failure::new(FailureKind::Usage, "specify the provider with --issuer")
+            return Err(Failure::usage("specify the provider with --issuer")
                 .hint(advice!("{} shows the providers", "sign-on list")));
         }
     };

@@ -9,12 +9,11 @@ use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::descent::DescentArgs;
 use crate::command::name_argument::directory_name;
-use crate::command::runtime::run_with_client;
 use crate::verb::machine::invite::{VALIDITY_DEFAULT, invite};
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, labelled};
 use clap::{Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::left_behind::{self, Departure};
 use dfs_client::operation::descent;
 use dfs_client::operation::user::{self, NewHome};
@@ -215,24 +214,21 @@ impl UsersArgs {
         | UsersVerb::Show { cluster, .. }
         | UsersVerb::Remove { cluster, .. }) = &self.verb;
 
-        run_with_client(
-            |world| cluster.client(world),
-            async |world, client| match &self.verb {
-                UsersVerb::Add(arguments) => arguments.run(world, client).await,
-                UsersVerb::Issue(arguments) => arguments.run(world, client).await,
-                UsersVerb::Set { user, settings, no_uid, home } => {
-                    settings.set(world, client, &user.name, *no_uid, home.as_ref()).await
-                }
-                UsersVerb::Password(arguments) => arguments.run(client).await,
-                UsersVerb::Disable(user) => set_disabled(client, &user.name, true).await,
-                UsersVerb::Enable(user) => set_disabled(client, &user.name, false).await,
-                UsersVerb::List { json, .. } => list(client, *json).await,
-                UsersVerb::Show { name, json, .. } => describe(client, name, *json).await,
-                UsersVerb::Remove { name, yes, force, descent, .. } => {
-                    remove(world, client, name, *yes, *force, *descent).await
-                }
-            },
-        )
+        cluster.run(async |world, client| match &self.verb {
+            UsersVerb::Add(arguments) => arguments.run(world, client).await,
+            UsersVerb::Issue(arguments) => arguments.run(world, client).await,
+            UsersVerb::Set { user, settings, no_uid, home } => {
+                settings.set(world, client, &user.name, *no_uid, home.as_ref()).await
+            }
+            UsersVerb::Password(arguments) => arguments.run(client).await,
+            UsersVerb::Disable(user) => set_disabled(client, &user.name, true).await,
+            UsersVerb::Enable(user) => set_disabled(client, &user.name, false).await,
+            UsersVerb::List { json, .. } => list(client, *json).await,
+            UsersVerb::Show { name, json, .. } => describe(client, name, *json).await,
+            UsersVerb::Remove { name, yes, force, descent, .. } => {
+                remove(world, client, name, *yes, *force, *descent).await
+            }
+        })
     }
 }
 
@@ -305,8 +301,7 @@ impl IssueArgs {
     /// Called when the user gets an invitation instead, with which they create their own key.
     fn check_invitation(&self) -> Result<(), Failure> {
         if self.json || self.file.names_a_file() {
-            return Err(Failure::new(
-                FailureKind::Usage,
+            return Err(Failure::usage(
                 "this cluster gives users an invitation instead of a client file",
             )
             .hint(advice!(
@@ -422,7 +417,7 @@ async fn remove(
         "remove {name}? Their certificates will stop working, and the name cannot be reused. [y/N] "
     );
     if !is_confirmed && !confirmed(world, question).await? {
-        return Err(Failure::new(FailureKind::Other, "the user was not removed"));
+        return Err(Failure::other("the user was not removed"));
     }
 
     user::remove(client, name, descendants).await?.into_iter().for_each(note);

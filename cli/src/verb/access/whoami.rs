@@ -2,7 +2,6 @@
 
 use super::{bucket_limit, grant_table, names};
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::show;
 use crate::view::table::labelled;
 use clap::Args;
@@ -28,24 +27,21 @@ pub struct WhoamiArgs {
 
 impl WhoamiArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let (report, grants, expires) = run_with_client(
-            |world| self.cluster.client(world),
-            async |_, client| {
-                let caller = client.users().who_am_i().await?;
-                let expires = client.certificate_expires();
-                let grants = client.grants().held_by(&caller.user).await?;
+        let (report, grants, expires) = self.cluster.run(async |_, client| {
+            let caller = client.users().who_am_i().await?;
+            let expires = client.certificate_expires();
+            let grants = client.grants().held_by(&caller.user).await?;
 
-                let rights = UserRightsReport::new(caller.user, grants.clone());
-                let key = client.key_id().to_string();
-                let report = WhoamiReport {
-                    rights,
-                    admin: caller.is_admin,
-                    key,
-                    certificate_expires: rfc3339(expires),
-                };
-                Ok((report, grants, expires))
-            },
-        )?;
+            let rights = UserRightsReport::new(caller.user, grants.clone());
+            let key = client.key_id().to_string();
+            let report = WhoamiReport {
+                rights,
+                admin: caller.is_admin,
+                key,
+                certificate_expires: rfc3339(expires),
+            };
+            Ok((report, grants, expires))
+        })?;
 
         show(self.json, || &report, || text(&report, &grants, utc(expires)))
     }

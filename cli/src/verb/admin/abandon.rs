@@ -5,11 +5,10 @@ use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::AbandonReport;
 use dfs_client::{Advice, Client, FileName, LostReference, NameBytes, advice};
@@ -96,12 +95,9 @@ impl AbandonArgs {
         }
         check_can_confirm(self.yes || self.dry_run)?;
 
-        run_with_client(
-            |world| self.cluster.of(&path)?.client(world),
-            async |world, client| {
-                self.abandon(world, client, &path.clone().unwrap_or_default()).await
-            },
-        )
+        self.cluster.of(&path)?.run(async |world, client| {
+            self.abandon(world, client, &path.clone().unwrap_or_default()).await
+        })
     }
 
     /// Abandons the references (files, versions and so on) at or below `path` whose data is lost.
@@ -145,7 +141,7 @@ impl AbandonArgs {
 
             check_inventories(client).await?;
             if !self.yes && !confirmed(world, question(&losses)).await? {
-                return Err(Failure::new(FailureKind::Other, "these were not abandoned"));
+                return Err(Failure::other("these were not abandoned"));
             }
 
             for loss in losses {
@@ -164,7 +160,7 @@ impl AbandonArgs {
                 "{} not abandoned, because a copy may return",
                 count(refusals, "was", "were")
             );
-            return Err(Failure::new(FailureKind::Refused, message)
+            return Err(Failure::refused(message)
                 .hint("start its node, or wait until the node is dead and not in maintenance"));
         }
 
@@ -172,15 +168,13 @@ impl AbandonArgs {
 
         if handled_references.is_empty() {
             if !self.target.all {
-                return Err(Failure::new(
-                    FailureKind::NotFound,
-                    format_args!("nothing to abandon at {path}"),
-                )
-                .hint(advice!(
-                    "{} lists what is lost; {} finds damage",
-                    "fsck --unavailable",
-                    "verify"
-                )));
+                return Err(Failure::not_found(format_args!("nothing to abandon at {path}")).hint(
+                    advice!(
+                        "{} lists what is lost; {} finds damage",
+                        "fsck --unavailable",
+                        "verify"
+                    ),
+                ));
             }
             note("nothing to abandon");
         }
@@ -238,7 +232,7 @@ fn check_decided(undecided_node: Option<NodeName>) -> Result<(), Failure> {
     let message = format!(
         "{node} is silent but not dead yet, so files whose last copies it holds were left out"
     );
-    Err(Failure::new(FailureKind::Refused, message).hint(advice!(
+    Err(Failure::refused(message).hint(advice!(
         "start the node, or wait until {} shows it as dead; then try again",
         "nodes"
     )))
@@ -258,7 +252,7 @@ async fn check_inventories(client: &Client) -> Result<(), Failure> {
         .any(|node| node.load.is_none_or(|load| load.is_unchecked || load.pending_copies > 0));
     if may_report_more {
         let message = "storage nodes are still reporting their chunks, so lost files may return";
-        return Err(Failure::new(FailureKind::Refused, message).hint("try again later"));
+        return Err(Failure::refused(message).hint("try again later"));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use clap::Args;
 use dfs_client::ShellCommand;
-use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::failure::{Failure, plain};
 use dfs_console::Dashboard;
 use std::io::ErrorKind;
 use std::net::Ipv4Addr;
@@ -40,11 +40,8 @@ impl DashboardArgs {
             async |world, client| {
                 let (listener, port) = listen(self.port).await.map_err(|cause| {
                     let port = self.port.unwrap_or(DEFAULT_PORT);
-                    Failure::new(
-                        FailureKind::Other,
-                        format_args!("cannot listen on port {port}: {}", plain(&cause)),
-                    )
-                    .hint("choose another one with --port")
+                    Failure::other(format_args!("cannot listen on port {port}: {}", plain(&cause)))
+                        .hint("choose another one with --port")
                 })?;
 
                 let dashboard = Dashboard::connect(world, client).await?;

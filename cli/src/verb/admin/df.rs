@@ -1,7 +1,6 @@
 //! `df`: shows how much space is used and free.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::verb::file::du::references;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
@@ -53,33 +52,28 @@ pub struct DfArgs {
 
 impl DfArgs {
     pub fn run(self) -> Result<(), Failure> {
-        run_with_client(
-            |world| self.cluster.client(world),
-            async |_, client| {
-                let summary = match client.admin().status().await {
-                    // A user who may not see the cluster's status gets only their own directories.
-                    Err(ClientError::Refused(Refusal::NotObserver { .. })) if !self.references => {
-                        return self.show_own(client).await;
-                    }
-                    summary => summary?,
-                };
-                let copies = summary.usable_copies();
-                let mut report = SpaceReport::from(summary);
-
-                // `references` is the option `--references`: break the usage down into files, old
-                // versions, trash and so on.
-                if self.references {
-                    let root_usage =
-                        client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
-                    report.references = Some(
-                        reference_usage(client.tree(), ReferenceNames::default(), &root_usage)
-                            .await?,
-                    );
+        self.cluster.run(async |_, client| {
+            let summary = match client.admin().status().await {
+                // A user who may not see the cluster's status gets only their own directories.
+                Err(ClientError::Refused(Refusal::NotObserver { .. })) if !self.references => {
+                    return self.show_own(client).await;
                 }
+                summary => summary?,
+            };
+            let copies = summary.usable_copies();
+            let mut report = SpaceReport::from(summary);
 
-                show(self.json, || &report, || text(&report, copies))
-            },
-        )
+            // `references` is the option `--references`: break the usage down into files, old
+            // versions, trash and so on.
+            if self.references {
+                let root_usage = client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
+                report.references = Some(
+                    reference_usage(client.tree(), ReferenceNames::default(), &root_usage).await?,
+                );
+            }
+
+            show(self.json, || &report, || text(&report, copies))
+        })
     }
 
     /// Shows the space of each of the user's directories.

@@ -2,11 +2,10 @@
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, show};
 use crate::view::table::labelled;
 use clap::{Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::{ErasureReport, coding_forecast, coding_shortage, survival_text};
 use dfs_client::{Client, advice};
 use dfs_core::placement::survival::Survival;
@@ -85,19 +84,16 @@ impl ErasureArgs {
         | ErasureVerb::Status(StatusArgs { cluster, .. })
         | ErasureVerb::Off(cluster)) = &self.verb;
 
-        run_with_client(
-            |world| cluster.client(world),
-            async |world, client| {
-                let state = ErasureState::fetch(client).await?;
-                match &self.verb {
-                    ErasureVerb::On(arguments) => arguments.turn_on(world, client, &state).await,
-                    ErasureVerb::Status(arguments) => {
-                        show(arguments.json, || state.report.clone(), || state.text())
-                    }
-                    ErasureVerb::Off(_) => turn_off(client, &state).await,
+        cluster.run(async |world, client| {
+            let state = ErasureState::fetch(client).await?;
+            match &self.verb {
+                ErasureVerb::On(arguments) => arguments.turn_on(world, client, &state).await,
+                ErasureVerb::Status(arguments) => {
+                    show(arguments.json, || state.report.clone(), || state.text())
                 }
-            },
-        )
+                ErasureVerb::Off(_) => turn_off(client, &state).await,
+            }
+        })
     }
 }
 
@@ -203,7 +199,7 @@ impl OnArgs {
     ) -> Result<(), Failure> {
         let report = &state.report;
         if let Some(shortage) = coding_shortage(&state.nodes) {
-            return Err(Failure::new(FailureKind::Refused, shortage)
+            return Err(Failure::refused(shortage)
                 .hint(advice!("add disks or hosts; {} shows the current ones", "nodes")));
         }
 
@@ -236,7 +232,7 @@ impl OnArgs {
         if !self.yes
             && !confirmed(world, "Replace extra copies with parity? [y/N] ".to_owned()).await?
         {
-            return Err(Failure::new(FailureKind::Other, "nothing was changed"));
+            return Err(Failure::other("nothing was changed"));
         }
 
         set_erasure(client, Switch::On).await?;
@@ -261,7 +257,7 @@ async fn turn_off(
             ByteCount(report.saved_bytes),
             ByteCount(free_bytes)
         );
-        return Err(Failure::new(FailureKind::Refused, message).hint("add disks, or delete files"));
+        return Err(Failure::refused(message).hint("add disks, or delete files"));
     }
 
     set_erasure(client, Switch::Off).await?;

@@ -2,7 +2,6 @@
 
 use super::nodes::mode::parse_storage_node;
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::json;
 use crate::view::output::print;
 use clap::Args;
@@ -44,49 +43,46 @@ pub struct EventsArgs {
 
 impl EventsArgs {
     pub fn run(self) -> Result<(), Failure> {
-        run_with_client(
-            |world| self.cluster.client(world),
-            async |_, client| {
-                let node = match &self.node {
-                    Some(node) => Some(client.admin().resolve(node).await?),
-                    None => None,
+        self.cluster.run(async |_, client| {
+            let node = match &self.node {
+                Some(node) => Some(client.admin().resolve(node).await?),
+                None => None,
+            };
+
+            let mut known_nodes = Vec::new();
+            let mut next_number = 0;
+            let mut limit = self.last;
+            loop {
+                let batch = fetch_events(client, next_number, &mut known_nodes).await;
+                let (mut events, labels) = match batch {
+                    // Once events have arrived, `--follow` keeps polling through an outage.
+                    Err(error) if next_number > 0 && error.kind() == ErrorKind::Unavailable => {
+                        (Vec::new(), DiskLabels::default())
+                    }
+                    result => result?,
                 };
+                next_number = events.last().map_or(next_number, |(last, _)| last + 1);
 
-                let mut known_nodes = Vec::new();
-                let mut next_number = 0;
-                let mut limit = self.last;
-                loop {
-                    let batch = fetch_events(client, next_number, &mut known_nodes).await;
-                    let (mut events, labels) = match batch {
-                        // Once events have arrived, `--follow` keeps polling through an outage.
-                        Err(error) if next_number > 0 && error.kind() == ErrorKind::Unavailable => {
-                            (Vec::new(), DiskLabels::default())
-                        }
-                        result => result?,
+                events.retain(|(_, event)| {
+                    node.is_none_or(|node| event.decision.storage_node() == Some(node.id))
+                });
+                for (number, event) in &events[events.len().saturating_sub(limit)..] {
+                    let line = if self.json {
+                        json::line(&EventReport::new(*number, event, &labels))
+                    } else {
+                        dfs_client::report::event_line(*number, event, &labels)
                     };
-                    next_number = events.last().map_or(next_number, |(last, _)| last + 1);
-
-                    events.retain(|(_, event)| {
-                        node.is_none_or(|node| event.decision.storage_node() == Some(node.id))
-                    });
-                    for (number, event) in &events[events.len().saturating_sub(limit)..] {
-                        let line = if self.json {
-                            json::line(&EventReport::new(*number, event, &labels))
-                        } else {
-                            dfs_client::report::event_line(*number, event, &labels)
-                        };
-                        print(line + "\n")?;
-                    }
-
-                    if !self.follow {
-                        return Ok(());
-                    }
-                    // `--last` only limits the first batch.
-                    limit = usize::MAX;
-                    sleep(POLL_INTERVAL).await;
+                    print(line + "\n")?;
                 }
-            },
-        )
+
+                if !self.follow {
+                    return Ok(());
+                }
+                // `--last` only limits the first batch.
+                limit = usize::MAX;
+                sleep(POLL_INTERVAL).await;
+            }
+        })
     }
 }
 

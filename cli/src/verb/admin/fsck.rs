@@ -3,7 +3,6 @@
 //! It reads only the metadata. A full check also recomputes the usage totals of directories.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::Args;
@@ -49,10 +48,9 @@ pub struct FsckArgs {
 impl FsckArgs {
     pub fn run(self) -> Result<(), Failure> {
         let method = if self.full { CountMethod::Full } else { CountMethod::Quick };
-        let check = run_with_client(
-            |world| self.cluster.client(world),
-            async |_, client| Ok(client.admin().check_metadata(method, self.unavailable).await?),
-        )?;
+        let check = self.cluster.run(async |_, client| {
+            Ok(client.admin().check_metadata(method, self.unavailable).await?)
+        })?;
 
         show(self.json, || check.report(), || text(&check))?;
         check.verdict()

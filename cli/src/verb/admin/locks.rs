@@ -2,11 +2,10 @@
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::{DelegationReport, LockReport, SessionReport};
 use dfs_client::{Client, SessionId, World, advice};
 
@@ -49,14 +48,11 @@ impl LocksArgs {
         // Listing needs no confirmation; only `--end` does.
         check_can_confirm(self.yes || self.end.is_none())?;
 
-        run_with_client(
-            |world| self.cluster.client(world),
-            async |world, client| match self.end {
-                Some(session) => self.end(world, client, session).await,
-                None if self.delegations => self.list_delegations(client).await,
-                None => self.list(client).await,
-            },
-        )
+        self.cluster.run(async |world, client| match self.end {
+            Some(session) => self.end(world, client, session).await,
+            None if self.delegations => self.list_delegations(client).await,
+            None => self.list(client).await,
+        })
     }
 
     /// Prints each mount's session, with the files that it locks or holds open (its claims).
@@ -110,14 +106,9 @@ impl LocksArgs {
             // The session may have expired. End it anyway, so that its mount cannot reclaim the
             // locks.
             client.sessions().end(id).await?;
-            return Err(Failure::new(
-                FailureKind::NotFound,
-                format_args!("there is no session {id}"),
-            )
-            .hint(advice!(
-                "see {}; if it has expired, its locks can no longer be reclaimed",
-                "locks"
-            )));
+            return Err(Failure::not_found(format_args!("there is no session {id}")).hint(
+                advice!("see {}; if it has expired, its locks can no longer be reclaimed", "locks"),
+            ));
         };
 
         let label = session.label.escape_debug();
@@ -127,7 +118,7 @@ impl LocksArgs {
              errors. [y/N] "
         );
         if !self.yes && !confirmed(world, question).await? {
-            return Err(Failure::new(FailureKind::Other, "the session was not ended"));
+            return Err(Failure::other("the session was not ended"));
         }
 
         client.sessions().end(id).await?;

@@ -6,11 +6,10 @@ mod discard;
 mod recover;
 
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::{Args, Subcommand};
 use dfs_client::advice;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::NodeAddress;
 use std::net::SocketAddr;
@@ -94,32 +93,26 @@ impl MetaArgs {
 fn add_node(cluster: &ClusterArgs, node: NodeName, address: SocketAddr) -> Result<(), Failure> {
     check_role(node)?;
 
-    run_with_client(
-        |world| cluster.client(world),
-        async |_, client| {
-            client.admin().add_metadata_node(NodeAddress { node: node.id, address }).await?;
-            note(advice!("{node} is joining; {} shows when it has caught up", "status"));
-            Ok(())
-        },
-    )
+    cluster.run(async |_, client| {
+        client.admin().add_metadata_node(NodeAddress { node: node.id, address }).await?;
+        note(advice!("{node} is joining; {} shows when it has caught up", "status"));
+        Ok(())
+    })
 }
 
 fn remove_node(cluster: &ClusterArgs, node: NodeName) -> Result<(), Failure> {
     check_role(node)?;
 
-    run_with_client(
-        |world| cluster.client(world),
-        async |_, client| {
-            let nodes = client.admin().nodes().await?;
-            if !nodes.metadata.iter().any(|member| member.address.node == node.id) {
-                return Err(dfs_client::failure::no_such_node(node));
-            }
+    cluster.run(async |_, client| {
+        let nodes = client.admin().nodes().await?;
+        if !nodes.metadata.iter().any(|member| member.address.node == node.id) {
+            return Err(dfs_client::failure::no_such_node(node));
+        }
 
-            client.admin().remove_metadata_node(node.id).await?;
-            note(format_args!("removed {node}; stop its process"));
-            Ok(())
-        },
-    )
+        client.admin().remove_metadata_node(node.id).await?;
+        note(format_args!("removed {node}; stop its process"));
+        Ok(())
+    })
 }
 
 /// Fails unless `node` names a metadata node.
@@ -127,5 +120,5 @@ fn check_role(node: NodeName) -> Result<(), Failure> {
     if node.role == Role::Metadata {
         return Ok(());
     }
-    Err(Failure::new(FailureKind::Usage, format_args!("{node} is not a metadata node")))
+    Err(Failure::usage(format_args!("{node} is not a metadata node")))
 }

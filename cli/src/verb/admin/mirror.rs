@@ -8,13 +8,12 @@ use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::machine_options::MachineArgs;
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
 use crate::verb::machine::invite::validity;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::labelled;
 use clap::{Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::span;
 use dfs_client::report::{MirrorReport, mirror_details};
@@ -185,12 +184,9 @@ impl DirectoryArgs {
         &self,
         command: impl AsyncFnOnce(&World, &Client, &Mirrors) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        run_with_client(
-            |world| self.cluster.of([&self.directory])?.client(world),
-            async |world, client| {
-                command(world, client, &client.mirrors(self.directory.name.clone())).await
-            },
-        )
+        self.cluster.of([&self.directory])?.run(async |world, client| {
+            command(world, client, &client.mirrors(self.directory.name.clone())).await
+        })
     }
 
     /// Applies `change` to the directory's mirror, and reports it.
@@ -251,7 +247,7 @@ impl StatusArgs {
             Ok((mirrors, client.admin().settings().await?.is_encrypted))
         };
         let cluster = self.cluster.of(&self.directory)?;
-        let (mirrors, is_encrypted) = run_with_client(|world| cluster.client(world), fetch)?;
+        let (mirrors, is_encrypted) = cluster.run(fetch)?;
 
         let statuses: Vec<_> = mirrors.iter().map(|(status, _)| status).collect();
         let path = cluster.choice.path_without_note()?;
@@ -284,7 +280,7 @@ impl StatusArgs {
 
 /// Returns the failure for a directory that is neither a mirror's source nor its target.
 fn no_role(directory: &RemotePath) -> Failure {
-    Failure::new(FailureKind::NotFound, format_args!("{directory} is not part of a mirror"))
+    Failure::not_found(format_args!("{directory} is not part of a mirror"))
         .hint(advice!("see {}", "mirror status"))
 }
 
@@ -293,11 +289,7 @@ impl ConfirmedArgs {
     async fn confirm(&self, world: &World, question: &str) -> Result<(), Failure> {
         check_can_confirm(self.yes)?;
         let is_confirmed = self.yes || confirmed(world, format!("{question}? [y/N] ")).await?;
-        if is_confirmed {
-            Ok(())
-        } else {
-            Err(Failure::new(FailureKind::Other, "nothing was changed"))
-        }
+        is_confirmed.ok_or_else(|| Failure::other("nothing was changed"))
     }
 
     /// Makes the source directory read-only, as the first step of a planned switch.

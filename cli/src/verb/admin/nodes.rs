@@ -227,7 +227,7 @@ fn versions(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use dfs_client::sample::*;
+    use crate::sample::*;
 
     /// Values that a node has not reported appear as `?`. Here, storage-2 has sent no heartbeat.
     #[test]

@@ -1,7 +1,6 @@
 //! `rebalance`: follows the automatic rebalancing until it stops.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use crate::view::table::{Table, count};
 use clap::Args;
@@ -37,29 +36,26 @@ pub struct RebalanceArgs {
 
 impl RebalanceArgs {
     pub fn run(self) -> Result<(), Failure> {
-        run_with_client(
-            |world| self.cluster.client(world),
-            async |_, client| {
-                if !self.no_wait {
-                    follow(client).await?;
-                }
+        self.cluster.run(async |_, client| {
+            if !self.no_wait {
+                follow(client).await?;
+            }
 
-                let mut table = Table::new(["NODE", "LOCATION", "STATE", ">USED", ">FULL"]);
-                for node in client.admin().nodes().await?.storage {
-                    let Some(load) = node.load else { continue };
-                    let name = NodeName::storage(node.address.node);
-                    let state = words::storage_state(&node);
-                    table.row([
-                        &name,
-                        &words::place(&node),
-                        &state,
-                        &ByteCount(load.chunk_bytes),
-                        &words::fill(&load),
-                    ]);
-                }
-                print(table)
-            },
-        )
+            let mut table = Table::new(["NODE", "LOCATION", "STATE", ">USED", ">FULL"]);
+            for node in client.admin().nodes().await?.storage {
+                let Some(load) = node.load else { continue };
+                let name = NodeName::storage(node.address.node);
+                let state = words::storage_state(&node);
+                table.row([
+                    &name,
+                    &words::place(&node),
+                    &state,
+                    &ByteCount(load.chunk_bytes),
+                    &words::fill(&load),
+                ]);
+            }
+            print(table)
+        })
     }
 }
 
@@ -75,7 +71,7 @@ async fn follow(client: &Client) -> Result<(), Failure> {
         let repair = client.admin().status().await?.repair;
         let balance = repair.balance;
         if balance.state == BalanceState::Off {
-            return Err(Failure::new(FailureKind::Refused, "rebalancing is off")
+            return Err(Failure::refused("rebalancing is off")
                 .hint(advice!("run {}", "settings set rebalance_mib_per_s=32")));
         }
 

@@ -1,7 +1,6 @@
 //! `scans`: shows the progress of the background work that visits all data.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::show;
 use crate::view::table::Table;
 use clap::Args;
@@ -30,13 +29,10 @@ pub struct ScansArgs {
 
 impl ScansArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let report = run_with_client(
-            |world| self.cluster.client(world),
-            async |_, client| {
-                let nodes = client.admin().nodes().await?;
-                Ok(ScansReport::new(&client.admin().node_reports(&nodes).await))
-            },
-        )?;
+        let report = self.cluster.run(async |_, client| {
+            let nodes = client.admin().nodes().await?;
+            Ok(ScansReport::new(&client.admin().node_reports(&nodes).await))
+        })?;
 
         show(self.json, || &report, || text(&report))
     }

@@ -2,10 +2,9 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::deletion::DeletionArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, show};
 use clap::{Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::SettingsReport;
 use dfs_core::settings::{
     CLUSTER_SETTINGS, ClusterSettings, SettingChange, SettingKey, write_quorum,
@@ -74,41 +73,35 @@ enum SettingsVerb {
 impl SettingsArgs {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
-            SettingsVerb::Show { json, cluster } => run_with_client(
-                |world| cluster.client(world),
-                async |_, client| {
-                    let settings = client.admin().settings().await?;
-                    show(json, || SettingsReport::from(&settings), || settings_text(&settings))
-                },
-            ),
+            SettingsVerb::Show { json, cluster } => cluster.run(async |_, client| {
+                let settings = client.admin().settings().await?;
+                show(json, || SettingsReport::from(&settings), || settings_text(&settings))
+            }),
             SettingsVerb::Set { changes, quiet, force, deletion, cluster } => {
                 check_unique(&changes)?;
 
-                run_with_client(
-                    |world| cluster.client(world),
-                    async |world, client| {
-                        // Unless forced, refuse a replication factor above the number of zones.
-                        let replication =
-                            changes.iter().find(|change| change.key == SettingKey::Replication);
-                        if !force && let Some(replication) = replication {
-                            client.admin().check_zones(replication.value).await?;
-                        }
+                cluster.run(async |world, client| {
+                    // Unless forced, refuse a replication factor above the number of zones.
+                    let replication =
+                        changes.iter().find(|change| change.key == SettingKey::Replication);
+                    if !force && let Some(replication) = replication {
+                        client.admin().check_zones(replication.value).await?;
+                    }
 
-                        let losses = client.deletions_by_settings(&changes).await?;
-                        deletion.confirm(world, &losses).await?;
+                    let losses = client.deletions_by_settings(&changes).await?;
+                    deletion.confirm(world, &losses).await?;
 
-                        let settings = client.admin().change_settings(changes.clone()).await?;
-                        if !quiet {
-                            for SettingChange { key, .. } in &changes {
-                                note(format_args!(
-                                    "{key} = {}",
-                                    key.setting().shown(settings.get(*key))
-                                ));
-                            }
+                    let settings = client.admin().change_settings(changes.clone()).await?;
+                    if !quiet {
+                        for SettingChange { key, .. } in &changes {
+                            note(format_args!(
+                                "{key} = {}",
+                                key.setting().shown(settings.get(*key))
+                            ));
                         }
-                        Ok(())
-                    },
-                )
+                    }
+                    Ok(())
+                })
             }
         }
     }
@@ -118,9 +111,7 @@ impl SettingsArgs {
 fn check_unique(changes: &[SettingChange]) -> Result<(), Failure> {
     let mut keys = BTreeSet::new();
     match changes.iter().find(|change| !keys.insert(change.key)) {
-        Some(change) => {
-            Err(Failure::new(FailureKind::Usage, format_args!("{} is given twice", change.key)))
-        }
+        Some(change) => Err(Failure::usage(format_args!("{} is given twice", change.key))),
         None => Ok(()),
     }
 }
@@ -146,6 +137,7 @@ fn settings_text(settings: &ClusterSettings) -> String {
 mod tests {
     use super::*;
     use crate::view::json::tests::value;
+    use dfs_client::failure::FailureKind;
 
     #[test]
     fn the_operators_manual_has_every_setting_of_the_cluster() {

@@ -2,11 +2,10 @@
 
 use super::meta::backup::back_up;
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, show};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::words::names;
 use dfs_client::report::{NarrowedGrantReport, UpgradeReport};
 use dfs_client::{Client, UpgradeStatus, advice};
@@ -73,22 +72,18 @@ enum UpgradeVerb {
 impl UpgradeArgs {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
-            UpgradeVerb::Status { json, cluster } => run_with_client(
-                |world| cluster.client(world),
-                async |_, client| {
-                    let status = client.admin().upgrade_status().await?;
-                    let grants = client.admin().narrowed_grants().await?;
-                    let grants = grants.map(|grants| grants.into_iter().map(Into::into).collect());
+            UpgradeVerb::Status { json, cluster } => cluster.run(async |_, client| {
+                let status = client.admin().upgrade_status().await?;
+                let grants = client.admin().narrowed_grants().await?;
+                let grants = grants.map(|grants| grants.into_iter().map(Into::into).collect());
 
-                    let report = UpgradeReport::new(&status, grants);
-                    let grants = report.narrowed_grants.as_deref();
-                    show(json, || &report, || status_text(&status, grants))
-                },
-            ),
-            UpgradeVerb::Finalize { backup, cluster } => run_with_client(
-                |world| cluster.client(world),
-                async |world, client| finalize(world, client, backup.clone()).await,
-            ),
+                let report = UpgradeReport::new(&status, grants);
+                let grants = report.narrowed_grants.as_deref();
+                show(json, || &report, || status_text(&status, grants))
+            }),
+            UpgradeVerb::Finalize { backup, cluster } => {
+                cluster.run(async |world, client| finalize(world, client, backup.clone()).await)
+            }
         }
     }
 }
@@ -110,7 +105,7 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
             "format level {next_level} is not known to be supported by {}",
             names(&outdated_nodes)
         );
-        return Err(Failure::new(FailureKind::Refused, message)
+        return Err(Failure::refused(message)
             .hint("start them with the new release, or remove them from the cluster"));
     }
 
@@ -125,7 +120,7 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
     let save_new_backup = async {
         if !client.admin().until_grants_narrowed().await? {
             let message = "the leader is still narrowing the grants that `upgrade status` lists";
-            return Err(Failure::new(FailureKind::Unavailable, message));
+            return Err(Failure::unavailable(message));
         }
 
         note("taking a Raft snapshot of the metadata");

@@ -3,11 +3,10 @@
 use super::nodes;
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::file_name;
-use crate::command::runtime::run_with_client;
 use crate::view::output::show;
 use crate::view::table::labelled;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::{S3_SCHEME, strip_root};
 use dfs_client::report::WhyReport;
 use dfs_client::why::{chunk, file, node};
@@ -44,10 +43,7 @@ pub struct WhyArgs {
 
 impl WhyArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let answer = run_with_client(
-            |world| self.cluster.client(world),
-            async |_, client| self.answer(client).await,
-        )?;
+        let answer = self.cluster.run(async |_, client| self.answer(client).await)?;
         show(self.json, || &answer, || labelled(answer.lines()))
     }
 
@@ -57,8 +53,7 @@ impl WhyArgs {
         let subject = self.subject.as_deref().unwrap_or_default();
 
         if !subject.starts_with(S3_SCHEME) && subject.parse::<NodeChoice>().is_ok() {
-            let choice = nodes::mode::parse_storage_node(subject)
-                .map_err(|cause| Failure::new(FailureKind::Usage, cause))?;
+            let choice = nodes::mode::parse_storage_node(subject).map_err(Failure::usage)?;
             return node(client, client.admin().resolve(&choice).await?).await;
         }
 
@@ -72,18 +67,14 @@ impl WhyArgs {
                 last: ChunkIndex(index),
             };
             let Some(explanation) = client.admin().explain(vec![range]).await? else {
-                return Err(Failure::new(
-                    FailureKind::NotFound,
-                    format_args!("there is no chunk {subject}"),
-                ));
+                return Err(Failure::not_found(format_args!("there is no chunk {subject}")));
             };
             return chunk(client, &explanation).await.map(WhyReport::Chunk);
         }
 
         let name = match &self.name {
             Some(name) => name.clone(),
-            None => FileName::new(strip_root(subject.as_bytes()))
-                .map_err(|cause| Failure::new(FailureKind::Usage, cause))?,
+            None => FileName::new(strip_root(subject.as_bytes())).map_err(Failure::usage)?,
         };
         file(client, name).await
     }

@@ -4,7 +4,6 @@
 //! does not respond, there are no candidates and no error.
 
 use crate::command::connect::{ClusterArgs, ClusterChoice};
-use crate::command::runtime::run_with_client;
 use clap::{Arg, Command};
 use clap_complete::engine::{
     ArgValueCompleter, CompletionCandidate, PathCompleter, ValueCompleter,
@@ -143,10 +142,7 @@ fn cluster_to_query(name: Option<ClusterName>) -> ClusterArgs {
 /// Asks the cluster for the names of its metadata and storage nodes. Returns none on failure.
 fn node_names() -> impl Iterator<Item = String> {
     let cluster = cluster_to_query(None);
-    let nodes = run_with_client(
-        |world| cluster.client(world),
-        async |_, client| Ok(client.admin().nodes().await?),
-    );
+    let nodes = cluster.run(async |_, client| Ok(client.admin().nodes().await?));
 
     let names = nodes.into_iter().flat_map(|nodes| {
         let metadata = nodes
@@ -174,10 +170,7 @@ fn remote_names(input: &OsStr) -> Vec<CompletionCandidate> {
     let cluster = cluster_to_query(cluster);
     let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
     let request = ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: None, limit };
-    let page = run_with_client(
-        |world| cluster.client(world),
-        async |_, client| Ok(client.tree().list_level_page(&request).await?),
-    );
+    let page = cluster.run(async |_, client| Ok(client.tree().list_level_page(&request).await?));
 
     let names = page
         .into_iter()

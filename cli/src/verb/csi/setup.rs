@@ -3,12 +3,11 @@
 use crate::command::client_file::needs_invitations;
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::directory_name;
-use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
 use crate::view::output::{NOTES, note, print};
 use clap::Args;
 use dfs_client::cluster::ClusterFile;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{
     Client, ClientError, FileName, MembershipChange, Principal, Right, Rights, World,
 };
@@ -62,9 +61,7 @@ impl SetupArgs {
         let controller = self.user_name("controller")?;
         let mounter = self.user_name("mounter")?;
 
-        run_with_client(
-            |world| self.cluster.client(world),
-            async |world, client| {
+        self.cluster.run(async |world, client| {
                 self.add_users(world, client, &controller, &mounter).await?;
                 dfs_csi::adopt_volumes(client, &self.directory).await?;
 
@@ -101,11 +98,8 @@ impl SetupArgs {
         let name = format!("{}-{component}", self.users.as_ref().unwrap_or(&default_prefix));
 
         principal_name(&name).map_err(|cause| {
-            Failure::new(
-                FailureKind::Usage,
-                format_args!("{name} is not a valid user name: {cause}"),
-            )
-            .hint("choose a name with --users")
+            Failure::usage(format_args!("{name} is not a valid user name: {cause}"))
+                .hint("choose a name with --users")
         })
     }
 
@@ -188,7 +182,7 @@ impl SetupArgs {
                 .await?;
         }
 
-        small_file::read_text(path).map_err(|cause| Failure::local_file("read", path, &cause))
+        small_file::read_text(path).map_err(Failure::cannot("read", path))
     }
 
     /// Reads the cluster file of the administrator who runs this command.

@@ -3,11 +3,10 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::operands::for_each;
 use crate::command::remote_path::NameArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{ClientError, Selection, Tree, advice};
 use dfs_core::wire::metadata::ListUploads;
@@ -39,12 +38,9 @@ pub struct AbortArgs {
 impl AbortArgs {
     pub fn run(self) -> Result<(), Failure> {
         let paths = self.names.paths();
-        run_with_client(
-            |world| self.cluster.of(&paths)?.client(world),
-            async |_, client| {
-                for_each(&paths, async |path| self.abort(client.tree(), path).await).await
-            },
-        )
+        self.cluster.of(&paths)?.run(async |_, client| {
+            for_each(&paths, async |path| self.abort(client.tree(), path).await).await
+        })
     }
 
     /// Aborts the uploads of `path`. Fails if there are none.
@@ -53,11 +49,7 @@ impl AbortArgs {
             _ if self.recursive => path.selections(),
             Some(name) => vec![Selection::File(name.clone())],
             None => {
-                return Err(Failure::new(
-                    FailureKind::Usage,
-                    format_args!("{path} is a directory"),
-                )
-                .hint("use -r"));
+                return Err(Failure::usage(format_args!("{path} is a directory")).hint("use -r"));
             }
         };
 
@@ -67,10 +59,9 @@ impl AbortArgs {
         }
 
         if upload_count == 0 {
-            return Err(Failure::new(
-                FailureKind::NotFound,
-                format_args!("there is no unfinished upload of {path}"),
-            )
+            return Err(Failure::not_found(format_args!(
+                "there is no unfinished upload of {path}"
+            ))
             .hint(advice!("see {}, and use -r for a directory", "list --all")));
         }
         if !self.quiet {

@@ -66,10 +66,7 @@ impl AppendArgs {
         // Reject a mistyped `CLUSTER:` prefix, which would become part of a new file's name.
         target.check_new()?;
         let Some(name) = target.file() else {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                format_args!("cannot append to {target}: specify a file"),
-            ));
+            return Err(Failure::usage(format_args!("cannot append to {target}: specify a file")));
         };
 
         run_interruptible(async |world| {
@@ -135,15 +132,15 @@ impl AppendArgs {
         outcome.map_err(|error| match error {
             ClientError::Refused(Refusal::NameConflict) => {
                 let reason = "it is a directory, or one of its parents is a file";
-                Failure::new(
-                    FailureKind::AlreadyExists,
-                    format_args!("cannot append to {}: {reason}", self.target()),
-                )
+                Failure::already_exists(format_args!(
+                    "cannot append to {}: {reason}",
+                    self.target()
+                ))
             }
-            ClientError::Refused(Refusal::NotRegularFile) => Failure::new(
-                FailureKind::AlreadyExists,
-                format_args!("cannot append to {}: it is not a regular file", self.target()),
-            ),
+            ClientError::Refused(Refusal::NotRegularFile) => Failure::already_exists(format_args!(
+                "cannot append to {}: it is not a regular file",
+                self.target()
+            )),
             error @ ClientError::Unavailable { .. } => self.with_unknown_outcome_hint(error.into()),
             other => other.into(),
         })

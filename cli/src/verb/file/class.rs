@@ -2,7 +2,6 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, show};
 use crate::view::table::count;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -69,18 +68,15 @@ pub fn class_preference() -> impl TypedValueParser<Value = ClassPreference> {
 
 impl ClassArgs {
     pub fn run(self) -> Result<(), Failure> {
-        run_with_client(
-            |world| self.cluster.of([&self.path])?.client(world),
-            async |_, client| {
-                if self.class.is_some() || self.inherit {
-                    return self.change(client).await;
-                }
+        self.cluster.of([&self.path])?.run(async |_, client| {
+            if self.class.is_some() || self.inherit {
+                return self.change(client).await;
+            }
 
-                let class = client.tree().class(self.path.target()).await.map_err(explain)?;
-                let report = DirectoryClassReport { class: class.to_string(), changed_bytes: 0 };
-                show(self.json, || &report, || format!("{class}\n"))
-            },
-        )
+            let class = client.tree().class(self.path.target()).await.map_err(explain)?;
+            let report = DirectoryClassReport { class: class.to_string(), changed_bytes: 0 };
+            show(self.json, || &report, || format!("{class}\n"))
+        })
     }
 
     /// Sets the directory's class, and applies it to the files that are already below it.

@@ -92,11 +92,8 @@ impl CopyArgs {
             self.paths.iter().map(|path| Location::parse(path)).collect::<Result<Vec<_>, _>>()?;
         if let Some((target, sources)) = locations.split_last() {
             if sources.iter().any(|source| source.is_local() != sources[0].is_local()) {
-                return Err(Failure::new(
-                    FailureKind::Usage,
-                    "the sources are not in the same place",
-                )
-                .hint("copy local files and cluster files in separate commands"));
+                return Err(Failure::usage("the sources are not in the same place")
+                    .hint("copy local files and cluster files in separate commands"));
             }
 
             // If exactly one side is local, the copy is an upload or a download.
@@ -158,8 +155,7 @@ impl CopyArgs {
     fn copy_remote(&self, paths: &[RemotePath]) -> Result<(), Failure> {
         let Some((target, sources)) = paths.split_last() else { return Ok(()) };
         if target.is_current_directory() {
-            return Err(self.with_local_path_hint(Failure::new(
-                FailureKind::Usage,
+            return Err(self.with_local_path_hint(Failure::usage(
                 "the target is local, but no source is in a cluster",
             )));
         }
@@ -365,14 +361,12 @@ impl CopyArgs {
         let source = Location::Cluster(source);
         let target = Location::Cluster(target);
         if has_conflict {
-            return Err(Failure::new(
-                FailureKind::AlreadyExists,
-                format_args!("{target} already exists"),
-            )
-            .hint(advice!(
-                "add files to it and replace changed ones with --overwrite, or use {}",
-                "sync"
-            )));
+            return Err(Failure::already_exists(format_args!("{target} already exists")).hint(
+                advice!(
+                    "add files to it and replace changed ones with --overwrite, or use {}",
+                    "sync"
+                ),
+            ));
         }
 
         synchronise(
@@ -391,10 +385,10 @@ impl CopyArgs {
 fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
     match error {
         ClientError::NotFound { .. } => {
-            Failure::new(FailureKind::NotFound, format_args!("no such file or directory: {from}"))
+            Failure::not_found(format_args!("no such file or directory: {from}"))
         }
         ClientError::NameExists { name } => {
-            Failure::new(FailureKind::AlreadyExists, format_args!("{name} already exists"))
+            Failure::already_exists(format_args!("{name} already exists"))
                 .hint("choose another name, or replace existing files with --overwrite")
         }
         ClientError::Refused(Refusal::NameConflict) => {
@@ -402,7 +396,7 @@ fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
                 "cannot copy {from} to {to}: the new name is a directory, or is under {from} \
                  itself or under a file"
             );
-            Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
+            Failure::already_exists(message).hint("choose another name")
         }
         other => other.into(),
     }

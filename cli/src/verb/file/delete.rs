@@ -6,10 +6,9 @@ use crate::command::many_files::failure_notes;
 use crate::command::name_argument::{file_name, name_prefix};
 use crate::command::operands::for_each;
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{ClientError, ErrorKind, NameBytes, OperationId, Removal, Tree};
 use dfs_core::types::id::InodeId;
@@ -82,55 +81,52 @@ impl DeleteArgs {
             path.check_not_local()?;
         }
 
-        run_with_client(
-            |world| self.cluster.of(&paths)?.client(world),
-            async |world, client| {
-                // Record all deletions as one operation, so that `undelete -r` undoes the whole
-                // command.
-                let tree = &client.tree().in_operation(OperationId(world.entropy.number()));
+        self.cluster.of(&paths)?.run(async |world, client| {
+            // Record all deletions as one operation, so that `undelete -r` undoes the whole
+            // command.
+            let tree = &client.tree().in_operation(OperationId(world.entropy.number()));
 
-                if let Some(id) = self.target.id {
-                    let file = tree.stat(FileTarget::Inode(id)).await?;
-                    // Pass the expected inode, so that another file that has taken the name is not
-                    // deleted.
-                    let deleted_file = tree.delete(only_name(&file)?, Some(file.inode)).await?;
-                    self.report(deletion_note(&deleted_file));
-                    return Ok(());
+            if let Some(id) = self.target.id {
+                let file = tree.stat(FileTarget::Inode(id)).await?;
+                // Pass the expected inode, so that another file that has taken the name is not
+                // deleted.
+                let deleted_file = tree.delete(only_name(&file)?, Some(file.inode)).await?;
+                self.report(deletion_note(&deleted_file));
+                return Ok(());
+            }
+
+            if let Some(prefix) = &self.target.prefix {
+                self.confirm(world, tree, std::slice::from_ref(prefix)).await?;
+                return self.delete_all(tree, prefix).await;
+            }
+
+            // Look up only once which paths are directories, so that `-r` deletes exactly the
+            // directories that the user confirmed.
+            let mut directories = Vec::new();
+            for path in &paths {
+                if self.recursive && path.means_directory(client).await? {
+                    directories.push(path.prefix());
+                }
+            }
+            self.confirm(world, tree, &directories).await?;
+
+            for_each(&paths, async |path| {
+                if directories.contains(&path.prefix()) {
+                    return self.delete_all(tree, &path.prefix()).await;
+                }
+                if self.dry_run {
+                    let file = path
+                        .with_file(client, HINT, async |name: FileName| tree.stat(name).await)
+                        .await?;
+                    return print(format_args!("would delete {}\n", file.name));
                 }
 
-                if let Some(prefix) = &self.target.prefix {
-                    self.confirm(world, tree, std::slice::from_ref(prefix)).await?;
-                    return self.delete_all(tree, prefix).await;
-                }
-
-                // Look up only once which paths are directories, so that `-r` deletes exactly the
-                // directories that the user confirmed.
-                let mut directories = Vec::new();
-                for path in &paths {
-                    if self.recursive && path.means_directory(client).await? {
-                        directories.push(path.prefix());
-                    }
-                }
-                self.confirm(world, tree, &directories).await?;
-
-                for_each(&paths, async |path| {
-                    if directories.contains(&path.prefix()) {
-                        return self.delete_all(tree, &path.prefix()).await;
-                    }
-                    if self.dry_run {
-                        let file = path
-                            .with_file(client, HINT, async |name: FileName| tree.stat(name).await)
-                            .await?;
-                        return print(format_args!("would delete {}\n", file.name));
-                    }
-
-                    let delete = async |name: FileName| tree.delete(name, None).await;
-                    self.report(deletion_note(&path.with_file(client, HINT, delete).await?));
-                    Ok(())
-                })
-                .await
-            },
-        )
+                let delete = async |name: FileName| tree.delete(name, None).await;
+                self.report(deletion_note(&path.with_file(client, HINT, delete).await?));
+                Ok(())
+            })
+            .await
+        })
     }
 
     /// Asks whether to delete all names that start with one of `prefixes`. Fails if the user
@@ -155,7 +151,7 @@ impl DeleteArgs {
         if preview.totals.entries() > 0
             && !confirmed_as_shown(world, preview, question, find_change).await?
         {
-            return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
+            return Err(Failure::other("nothing was deleted"));
         }
         Ok(())
     }
@@ -228,23 +224,18 @@ fn deletion_note(file: &FileInfo) -> String {
 fn only_name(file: &FileInfo) -> Result<FileName, Failure> {
     let FileInfo { inode, name, links, .. } = file;
     match links {
-        0 => Err(Failure::new(
-            FailureKind::NotFound,
-            format_args!("inode {inode} is already deleted"),
-        )),
+        0 => Err(Failure::not_found(format_args!("inode {inode} is already deleted"))),
         1 => Ok(name.clone()),
-        _ => Err(Failure::new(
-            FailureKind::Refused,
-            format_args!("inode {inode} has {links} names, such as {name}"),
-        )
-        .hint("delete each one by name")),
+        _ => Err(Failure::refused(format_args!("inode {inode} has {links} names, such as {name}"))
+            .hint("delete each one by name")),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_client::sample::file_info;
+    use crate::sample::file_info;
+    use dfs_client::failure::FailureKind;
 
     #[test]
     fn a_confirmation_does_not_cover_another_directory_with_the_same_name() {

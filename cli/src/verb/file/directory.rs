@@ -4,7 +4,6 @@ use crate::command::connect::ClusterArgs;
 use crate::command::home::suggest_home;
 use crate::command::operands::for_each;
 use crate::command::remote_path::{NameArgs, accept_bucket};
-use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, of_directory};
@@ -94,21 +93,18 @@ impl CommonArgs {
     ) -> Result<(), Failure> {
         let paths = self.names.paths();
 
-        run_with_client(
-            |world| self.cluster.of(&paths)?.client(world),
-            async |world, client| {
-                for_each(&paths, async |path| {
-                    let name = path.below_root()?;
-                    let outcome = change(world, client, path).await;
-                    suggest_home(client, Some(path), outcome).await?;
+        self.cluster.of(&paths)?.run(async |world, client| {
+            for_each(&paths, async |path| {
+                let name = path.below_root()?;
+                let outcome = change(world, client, path).await;
+                suggest_home(client, Some(path), outcome).await?;
 
-                    if !self.quiet {
-                        note(format_args!("{verb} {name}/"));
-                    }
-                    Ok(())
-                })
-                .await
-            },
-        )
+                if !self.quiet {
+                    note(format_args!("{verb} {name}/"));
+                }
+                Ok(())
+            })
+            .await
+        })
     }
 }

@@ -185,10 +185,7 @@ impl DownloadArgs {
         if operands.is_standard_output()
             && let Some((flag, _)) = flags.iter().find(|(_, is_set)| *is_set)
         {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                format_args!("{flag} cannot be used with --out -"),
-            ));
+            return Err(Failure::usage(format_args!("{flag} cannot be used with --out -")));
         }
 
         // `kept` counts the bytes of partial downloads that are kept on disk for resuming. An error
@@ -283,11 +280,9 @@ impl Download<'_> {
         match client.tree().list(&prefix).next_entry().await {
             Ok(Some(_)) => {}
             Ok(None) => {
-                let failure = Failure::new(
-                    FailureKind::NotFound,
-                    format_args!("there are no files under {display_name}"),
-                )
-                .hint("download a single file without -r");
+                let failure =
+                    Failure::not_found(format_args!("there are no files under {display_name}"))
+                        .hint("download a single file without -r");
                 return totals.conclude(&progress, Some(failure));
             }
             Err(error) => return totals.conclude(&progress, Some(Failure::from(error))),
@@ -361,11 +356,10 @@ impl Download<'_> {
             Ok(Transferred { outcome: Outcome::SkippedLink, .. }) => {
                 let message =
                     format!("{name} is a symbolic link that points outside the directory");
-                Err(Failure::new(FailureKind::Refused, message)
-                    .hint("use --all-links to restore it"))
+                Err(Failure::refused(message).hint("use --all-links to restore it"))
             }
             Ok(Transferred { outcome: Outcome::SkippedDevice, .. }) => {
-                Err(Failure::new(FailureKind::Refused, format_args!("{name} is a device node"))
+                Err(Failure::refused(format_args!("{name} is a device node"))
                     .hint("use --privileged to create it"))
             }
             result => result,

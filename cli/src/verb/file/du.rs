@@ -13,7 +13,7 @@ use crate::command::runtime::run_reader;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgAction, Args};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::UsageReport;
 use dfs_client::{ClientError, FileName, NameBytes, Tree};
@@ -131,11 +131,8 @@ impl DuArgs {
         lines: &mut UsageLines,
     ) -> Result<(), Failure> {
         if self.references {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                "a snapshot has no trash, uploads or older versions",
-            )
-            .hint("omit --references, or specify the directory that the snapshot belongs to"));
+            return Err(Failure::usage("a snapshot has no trash, uploads or older versions")
+                .hint("omit --references, or specify the directory that the snapshot belongs to"));
         }
 
         let mut totals = tree.snapshot_usage(name, self.depth.into()).await?;

@@ -156,7 +156,7 @@ impl CommonArgs {
         if self.prefix.as_ref().is_some_and(|prefix| prefix.len() > NAME_BYTES_MAX) {
             let message =
                 format!("the prefix is longer than {NAME_BYTES_MAX} bytes, the limit for names");
-            return Err(Failure::new(FailureKind::Usage, message));
+            return Err(Failure::usage(message));
         }
 
         let selections: Vec<Selection> = match &self.paths[..] {
@@ -476,8 +476,8 @@ fn upload_table(uploads: &[OpenUpload]) -> Table<5> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sample::{directory_info, file_info, trash_item};
     use crate::view::json::tests::value;
-    use dfs_client::sample::{directory_info, file_info, trash_item};
     use dfs_core::types::time::WallTime;
     use dfs_core::types::unit::ChunkSize;
     use dfs_core::wire::metadata::FileInfo;

@@ -15,7 +15,7 @@ use crate::view::output::note;
 use background::start_in_background;
 use clap::Args;
 use dfs_client::FileName;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::mount_point::MountPoint;
 use dfs_client::naming::location::Location;
 use dfs_client::report::moment;
@@ -188,10 +188,10 @@ impl MountArgs {
             MountPoint::find(&self.directory).filter(|mount| !matches!(mount.status(), Ok(None)));
         if self.remount {
             let Some(mount) = live_mount else {
-                return Err(Failure::new(
-                    FailureKind::NotFound,
-                    format_args!("no cluster is mounted on {}", self.directory.display()),
-                ));
+                return Err(Failure::not_found(format_args!(
+                    "no cluster is mounted on {}",
+                    self.directory.display()
+                )));
             };
             return self.remount(&mount);
         }
@@ -208,11 +208,7 @@ impl MountArgs {
                 }
             }
             Some(local) => {
-                return Err(Failure::new(
-                    FailureKind::Usage,
-                    format_args!("{local} is not in a cluster"),
-                )
-                .hint(
+                return Err(Failure::usage(format_args!("{local} is not in a cluster")).hint(
                     "specify what to mount as dfs:PATH or CLUSTER:PATH, followed by the local \
                      directory",
                 ));
@@ -262,6 +258,6 @@ impl MountArgs {
         };
 
         let message = format!("--write-back cannot be used with {conflict}");
-        Err(Failure::new(FailureKind::Usage, message).hint("remove one of the two options"))
+        Err(Failure::usage(message).hint("remove one of the two options"))
     }
 }

@@ -4,7 +4,6 @@ use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::remote_path::{accept_bucket, remote_path};
-use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
@@ -55,9 +54,7 @@ impl MoveArgs {
             path.is_bare() != self.paths[0].is_bare() || path.is_current_directory()
         };
         if self.paths.iter().any(looks_local) {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                "files cannot be moved to or from this machine",
+            return Err(Failure::usage("files cannot be moved to or from this machine",
             )
             .hint(advice!(
                 "use {} and delete the source; within a cluster, use the same prefix on all names, \
@@ -71,26 +68,23 @@ impl MoveArgs {
             target.check_new()?;
         }
 
-        run_with_client(
-            |world| self.cluster.of(&self.paths)?.client(world),
-            async |_, client| {
-                let mut directories = Vec::new();
-                let outcome = for_each(&self.plan(client).await?, async |(from, to)| {
-                    if matches!(self.rename(client, from, to).await?, MovedName::Directory) {
-                        directories.push(to.clone());
-                    }
-                    Ok(())
-                })
-                .await;
-
-                let is_offline =
-                    outcome.as_ref().is_err_and(|failure| failure.kind == FailureKind::Unavailable);
-                if !self.quiet && !is_offline {
-                    moved_sources(client, &directories).await.into_iter().for_each(note);
+        self.cluster.of(&self.paths)?.run(async |_, client| {
+            let mut directories = Vec::new();
+            let outcome = for_each(&self.plan(client).await?, async |(from, to)| {
+                if matches!(self.rename(client, from, to).await?, MovedName::Directory) {
+                    directories.push(to.clone());
                 }
-                outcome
-            },
-        )
+                Ok(())
+            })
+            .await;
+
+            let is_offline =
+                outcome.as_ref().is_err_and(|failure| failure.kind == FailureKind::Unavailable);
+            if !self.quiet && !is_offline {
+                moved_sources(client, &directories).await.into_iter().for_each(note);
+            }
+            outcome
+        })
     }
 
     /// Returns each source with its new name.

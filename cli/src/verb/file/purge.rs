@@ -4,11 +4,10 @@ use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::file_name;
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
 use crate::view::json;
 use crate::view::output::{note, print};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind, check_finished};
+use dfs_client::failure::{Failure, check_finished};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::PurgeReport;
 use dfs_client::{Client, NameBytes, Selection, advice};
@@ -68,10 +67,10 @@ impl PurgeArgs {
         let selections = self.target.selections(self.recursive)?;
         check_can_confirm(self.yes)?;
 
-        let totals = run_with_client(
-            |world| self.cluster.of(&self.target.path)?.client(world),
-            async |world, client| self.purge(world, client, selections).await,
-        )?;
+        let totals = self
+            .cluster
+            .of(&self.target.path)?
+            .run(async |world, client| self.purge(world, client, selections).await)?;
 
         if self.json {
             return print(format_args!("{}\n", json::line(&PurgeReport::from(totals))));
@@ -101,7 +100,7 @@ impl PurgeArgs {
                     0 => "nothing was purged".to_owned(),
                     _ => format!("the rest was not purged; {}", PurgeReport::from(purged)),
                 };
-                return Err(Failure::new(FailureKind::Other, message));
+                return Err(Failure::other(message));
             }
 
             // `--yes` is a consent to purge the names, and an answer only to the counted items.
@@ -142,8 +141,9 @@ impl Target {
         match path.file() {
             _ if is_recursive => Ok(path.selections()),
             Some(name) => Ok(vec![Selection::File(name.clone())]),
-            None => Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory"))
-                .hint("purge it with -r")),
+            None => {
+                Err(Failure::usage(format_args!("{path} is a directory")).hint("purge it with -r"))
+            }
         }
     }
 
@@ -153,10 +153,10 @@ impl Target {
             return Ok(Purged::default());
         }
 
-        Err(Failure::new(
-            FailureKind::NotFound,
-            format_args!("there is no deleted file {}", Selection::describe(selections)),
-        )
+        Err(Failure::not_found(format_args!(
+            "there is no deleted file {}",
+            Selection::describe(selections)
+        ))
         .hint(advice!(
             "see {}; delete existing files first, and use -r for a directory",
             "list --deleted"
@@ -169,6 +169,7 @@ mod tests {
     use super::*;
     use crate::command::remote_path::tests::path;
     use dfs_client::Removal;
+    use dfs_client::failure::FailureKind;
 
     fn selections(name: &str, is_recursive: bool) -> Result<Vec<Selection>, Failure> {
         Target { path: Some(path(name)), ..Target::default() }.selections(is_recursive)

@@ -4,7 +4,6 @@ use crate::command::connect::ClusterArgs;
 use crate::command::deletion::DeletionArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgGroup, Args};
@@ -74,15 +73,12 @@ impl QuotaArgs {
     pub fn run(self) -> Result<(), Failure> {
         let mut path = self.name.clone().map(RemotePath::from).or(self.path.clone());
         let cluster = self.cluster.of(&path)?;
-        let quotas = run_with_client(
-            |world| cluster.client(world),
-            async |world, client| {
-                if self.means_list(client.tree()).await? {
-                    path = None;
-                }
-                self.change_and_fetch(world, client, path.as_ref()).await
-            },
-        )?;
+        let quotas = cluster.run(async |world, client| {
+            if self.means_list(client.tree()).await? {
+                path = None;
+            }
+            self.change_and_fetch(world, client, path.as_ref()).await
+        })?;
         // `None` means that the user may not read the usage, and the new quota was already printed.
         let Some(quotas) = quotas else { return Ok(()) };
 

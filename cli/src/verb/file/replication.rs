@@ -3,7 +3,6 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use crate::view::table::{count, counted};
 use clap::Args;
@@ -65,18 +64,15 @@ impl ReplicationArgs {
             failure.hint("the root uses the cluster-wide replication setting")
         })?;
 
-        run_with_client(
-            |world| self.cluster.of([&path])?.client(world),
-            async |_, client| {
-                if self.copies.is_none() && !self.inherit {
-                    return print(format_args!(
-                        "{}\n",
-                        client.tree().replication(name.clone()).await?.copies
-                    ));
-                }
-                self.change(client, name).await
-            },
-        )
+        self.cluster.of([&path])?.run(async |_, client| {
+            if self.copies.is_none() && !self.inherit {
+                return print(format_args!(
+                    "{}\n",
+                    client.tree().replication(name.clone()).await?.copies
+                ));
+            }
+            self.change(client, name).await
+        })
     }
 
     /// Sets the replication factor of `name`, and applies it to existing data unless `--new-only`.
@@ -180,7 +176,7 @@ fn report(outcome: &AppliedReplication) -> Result<(), Failure> {
 
         // Only the first error is returned. Print all other messages now.
         if is_error && failure.is_none() {
-            failure = Some(Failure::new(FailureKind::Refused, message).hint(hint));
+            failure = Some(Failure::refused(message).hint(hint));
         } else if kind == ReferenceKind::Upload {
             note(format_args!("{message}; {hint}"));
         } else {

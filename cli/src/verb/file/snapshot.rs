@@ -9,7 +9,7 @@ use crate::command::runtime::run_reader;
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::operation::snapshot::{plan_schedule, take_snapshot};
 use dfs_client::report::moment::utc;
@@ -343,7 +343,7 @@ impl RestoreArgs {
             };
             let shown = BTreeSet::from_iter(differences);
             if !self.yes && !confirmed_as_shown(world, shown, question, find_change).await? {
-                return Err(Failure::new(FailureKind::Other, "nothing was restored"));
+                return Err(Failure::other("nothing was restored"));
             }
 
             if !self.no_undo {

@@ -136,8 +136,8 @@ fn heading(file: &FileInfo) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sample::file_info;
     use crate::view::json::tests::value;
-    use dfs_client::sample::file_info;
     use dfs_core::types::checksum::Digest;
     use dfs_core::types::id::{BlobId, BlobNumber, Epoch, GroupIndex, NodeId};
     use dfs_core::types::mask::ChunkMask;

@@ -98,12 +98,10 @@ impl SyncArgs {
         let source = Location::parse(&self.source)?;
         let target = Location::parse(&self.target)?;
         if source.is_local() && target.is_local() {
-            return Err(Failure::new(FailureKind::Usage, "both directories are local").hint(
-                advice!(
-                    "write the one in the cluster as dfs:PATH, such as: {:#}",
-                    "sync photos dfs:photos"
-                ),
-            ));
+            return Err(Failure::usage("both directories are local").hint(advice!(
+                "write the one in the cluster as dfs:PATH, such as: {:#}",
+                "sync photos dfs:photos"
+            )));
         }
 
         // `kept` counts the bytes of partial downloads that are kept on disk for resuming. An error

@@ -3,7 +3,7 @@
 use crate::command::runtime;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::mount_point::{MountPoint, MountStatus, Unmount};
 use dfs_client::{ShellCommand, advice};
 use dfs_machine::local::Process;
@@ -41,12 +41,8 @@ impl UmountArgs {
     /// Waits for pending writes, unmounts, and waits for the mount's process to exit.
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.directory.display();
-        let not_mounted = || {
-            Failure::new(
-                FailureKind::NotFound,
-                format_args!("no cluster is mounted on {directory}"),
-            )
-        };
+        let not_mounted =
+            || Failure::not_found(format_args!("no cluster is mounted on {directory}"));
         let mount = MountPoint::find(&self.directory).ok_or_else(not_mounted)?;
 
         runtime::run_interruptible(async |_| {
@@ -63,7 +59,7 @@ impl UmountArgs {
             }
 
             let Some(losses) = status.describe_losses() else { return Ok(()) };
-            Err(Failure::new(FailureKind::Other, format_args!("unmounted, but {losses}"))
+            Err(Failure::other(format_args!("unmounted, but {losses}"))
                 .hint("the mount's log says why, and lists all directories with saved files"))
         })
     }
@@ -121,7 +117,7 @@ impl UmountArgs {
 
         if was_alive {
             let message = "the mount's process died, and changes may be lost";
-            return Err(Failure::new(FailureKind::Other, message).hint("see the mount's log"));
+            return Err(Failure::other(message).hint("see the mount's log"));
         }
         note("the mount's process had died; changes that it had not stored are lost");
         Ok(())
@@ -134,11 +130,9 @@ impl UmountArgs {
         }
 
         let directory = self.directory.display();
-        Failure::new(FailureKind::Refused, format_args!("{directory} is still in use")).hint(
-            advice!(
-                "stop the programs using it, or leave the directory; {} lists them",
-                ShellCommand::new("fuser -vm").local_path(&self.directory)
-            ),
-        )
+        Failure::refused(format_args!("{directory} is still in use")).hint(advice!(
+            "stop the programs using it, or leave the directory; {} lists them",
+            ShellCommand::new("fuser -vm").local_path(&self.directory)
+        ))
     }
 }

@@ -5,7 +5,6 @@ use crate::command::many_files::failure_notes;
 use crate::command::name_argument::{any_prefix, file_name, restore_path};
 use crate::command::operands::for_each;
 use crate::command::remote_path::{accept_bucket, remote_path};
-use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
@@ -101,37 +100,31 @@ impl UndeleteArgs {
     pub fn run(self) -> Result<(), Failure> {
         let paths = RemotePath::all(&self.target.paths, self.target.name.as_ref());
         if self.to.is_some() && paths.len() > 1 {
-            return Err(Failure::new(FailureKind::Usage, "--to takes one file")
-                .hint("restore them one by one"));
+            return Err(Failure::usage("--to takes one file").hint("restore them one by one"));
         }
 
-        run_with_client(
-            |world| self.cluster.of(&paths)?.client(world),
-            async |_, client| {
-                // Decide how far back a recursive restore goes. By default, it undoes only the last
-                // removal.
-                let scope = match (self.as_of, self.since) {
-                    (Some(moment), _) => {
-                        RestoreScope::AsOf(moment.resolve(client, "--as-of").await?)
-                    }
-                    (None, Some(age)) => {
-                        RestoreScope::Since(Moment::Ago(age).resolve(client, "--since").await?)
-                    }
-                    (None, None) => RestoreScope::LastOperation,
-                };
-
-                match &self.target {
-                    Target { prefix: Some(prefix), .. } => {
-                        self.restore_all(client, prefix, scope).await
-                    }
-                    Target { id: Some(id), .. } => self.restore_id(client, id.clone()).await,
-                    _ => {
-                        for_each(&paths, async |path| self.restore_path(client, path, scope).await)
-                            .await
-                    }
+        self.cluster.of(&paths)?.run(async |_, client| {
+            // Decide how far back a recursive restore goes. By default, it undoes only the last
+            // removal.
+            let scope = match (self.as_of, self.since) {
+                (Some(moment), _) => RestoreScope::AsOf(moment.resolve(client, "--as-of").await?),
+                (None, Some(age)) => {
+                    RestoreScope::Since(Moment::Ago(age).resolve(client, "--since").await?)
                 }
-            },
-        )
+                (None, None) => RestoreScope::LastOperation,
+            };
+
+            match &self.target {
+                Target { prefix: Some(prefix), .. } => {
+                    self.restore_all(client, prefix, scope).await
+                }
+                Target { id: Some(id), .. } => self.restore_id(client, id.clone()).await,
+                _ => {
+                    for_each(&paths, async |path| self.restore_path(client, path, scope).await)
+                        .await
+                }
+            }
+        })
     }
 
     /// Restores one operand, which names a file or, with `-r`, a directory.
@@ -161,8 +154,9 @@ impl UndeleteArgs {
         }
 
         if !self.recursive {
-            return Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory"))
-                .hint("restore it with -r"));
+            return Err(
+                Failure::usage(format_args!("{path} is a directory")).hint("restore it with -r")
+            );
         }
         self.restore_all(client, &path.prefix(), scope).await
     }
@@ -171,8 +165,9 @@ impl UndeleteArgs {
     async fn new_name(&self, client: &Client) -> Result<Option<FileName>, Failure> {
         let Some(path) = &self.to else { return Ok(None) };
         if path.is_directory() {
-            return Err(Failure::new(FailureKind::Usage, "--to must not end with a slash")
-                .hint("specify the full new name"));
+            return Err(
+                Failure::usage("--to must not end with a slash").hint("specify the full new name")
+            );
         }
 
         accept_bucket(path, client).await?;
@@ -251,11 +246,8 @@ impl UndeleteArgs {
 /// Fails for an inode that still has a name.
 fn last_name(id: &FileTarget, file: FileInfo) -> Result<FileName, Failure> {
     if matches!(id, FileTarget::Inode(_)) && file.links > 0 {
-        return Err(Failure::new(
-            FailureKind::AlreadyExists,
-            format_args!("{id} already exists as {}", file.name),
-        )
-        .hint("restore one of its removed names, or give it another name with --to"));
+        return Err(Failure::already_exists(format_args!("{id} already exists as {}", file.name))
+            .hint("restore one of its removed names, or give it another name with --to"));
     }
     Ok(file.name)
 }
@@ -298,7 +290,7 @@ fn explain(error: ClientError) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_client::sample::file_info;
+    use crate::sample::file_info;
     use dfs_core::types::id::InodeId;
 
     #[test]

@@ -156,14 +156,12 @@ impl UploadArgs {
         let operands = Operands::of(paths, self.name.as_ref(), self.recursion())?;
         check_outside_mounts(&operands.target)?;
         if self.preservation.archive && operands.reads_input() {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                "standard input has no attributes to keep",
-            )
-            .hint("omit --archive"));
+            return Err(
+                Failure::usage("standard input has no attributes to keep").hint("omit --archive")
+            );
         }
         if self.size.is_some() && !operands.reads_input() {
-            return Err(Failure::new(FailureKind::Usage, "--size is for standard input")
+            return Err(Failure::usage("--size is for standard input")
                 .hint("omit it when uploading a file"));
         }
 
@@ -305,10 +303,10 @@ impl UploadArgs {
         let root = upload.source;
         if root.is_file() {
             let message = format!("{} is a file", NameBytes::from(root.as_os_str()));
-            return Err(Failure::new(FailureKind::LocalFile, message).hint("upload it without -r"));
+            return Err(Failure::local(message).hint("upload it without -r"));
         }
         // Fail early if the directory cannot be read.
-        root.read_dir().map_err(|cause| Failure::local_file("read", root, &cause))?;
+        root.read_dir().map_err(Failure::cannot("read", root))?;
 
         let UploadRequest { chunk_size, replication, replace, resume, parallel, .. } =
             request.clone();
@@ -366,7 +364,7 @@ impl UploadArgs {
         let refuses_empty_input = self.overwrite && !self.allow_empty && self.size.is_none();
         if refuses_empty_input && source.is_empty().await.map_err(|cause| input_failure(&cause))? {
             let message = format!("standard input is empty; {name} was not replaced");
-            return Err(Failure::new(FailureKind::LocalFile, message).hint(
+            return Err(Failure::local(message).hint(
                 "check the command before the pipe (`set -o pipefail` makes scripts stop when it \
                  fails), or add --allow-empty",
             ));
@@ -431,10 +429,7 @@ pub fn open_input(world: &World) -> Result<PipeSource<std::io::Stdin>, Failure> 
 }
 
 fn input_failure(cause: &std::io::Error) -> Failure {
-    Failure::new(
-        FailureKind::LocalFile,
-        format_args!("cannot read standard input: {}", plain(cause)),
-    )
+    Failure::local(format_args!("cannot read standard input: {}", plain(cause)))
 }
 
 /// Opens a local file for an upload. Fails if the path is not a regular file.
@@ -442,24 +437,24 @@ pub async fn open(world: &World, path: &Path) -> Result<FileSource, Failure> {
     check_regular(path)?;
 
     let source = FileSource::open_with(&world.scope, path, to_read(Links::Followed)).await;
-    source.map_err(|cause| Failure::local_file("read", path, &cause))
+    source.map_err(Failure::cannot("read", path))
 }
 
 /// Fails with advice unless `path` leads to a regular file.
 fn check_regular(path: &Path) -> Result<(), Failure> {
-    let metadata = path.metadata().map_err(|cause| Failure::local_file("read", path, &cause))?;
+    let metadata = path.metadata().map_err(Failure::cannot("read", path))?;
     if metadata.is_dir() {
-        return Err(Failure::new(
-            FailureKind::LocalFile,
-            format_args!("{} is a directory", NameBytes::from(path.as_os_str())),
-        )
+        return Err(Failure::local(format_args!(
+            "{} is a directory",
+            NameBytes::from(path.as_os_str())
+        ))
         .hint(advice!("upload it with -r, or as an archive: tar c DIR | {:#}", "put - NAME")));
     }
     if !metadata.is_file() {
-        return Err(Failure::new(
-            FailureKind::LocalFile,
-            format_args!("{} is not a regular file", NameBytes::from(path.as_os_str())),
-        )
+        return Err(Failure::local(format_args!(
+            "{} is not a regular file",
+            NameBytes::from(path.as_os_str())
+        ))
         .hint(advice!("pipe its contents into {:#}", "put - NAME")));
     }
     Ok(())

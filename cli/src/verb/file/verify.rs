@@ -90,10 +90,7 @@ impl VerifyArgs {
             && !has_results
             && let Some(prefix) = self.target.prefix
         {
-            return Err(Failure::new(
-                FailureKind::NotFound,
-                format_args!("no file name begins with {prefix:?}"),
-            ));
+            return Err(Failure::not_found(format_args!("no file name begins with {prefix:?}")));
         }
 
         // Print the results even if an error or Ctrl-C left them incomplete.

@@ -12,7 +12,7 @@ use crate::view::output::{Format, note, print, show};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
 use dfs_client::advice;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::naming::base_directory::BaseDirectory;
 use dfs_client::naming::cluster_name::{ClusterName, ClusterNames};
 use dfs_core::types::id::NodeName;
@@ -286,7 +286,7 @@ async fn down(
         && !confirmed(world, format!("Delete the cluster in {root} with all its files? [y/N] "))
             .await?
     {
-        return Err(Failure::new(FailureKind::Other, "nothing was stopped or deleted"));
+        return Err(Failure::other("nothing was stopped or deleted"));
     }
 
     let stopped_nodes = if purge { launcher.purge().await? } else { launcher.down().await? };

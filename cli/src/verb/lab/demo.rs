@@ -7,7 +7,7 @@ use crate::view::output::{NOTES, note, print};
 use crate::view::progress::{ProgressDisplay, Verbosity};
 use crate::view::table::lay_out;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{FileName, PROGRAM, ShellCommand, World, advice};
 use dfs_lab::demo;
 use dfs_lab::demo::Journal;
@@ -40,8 +40,7 @@ impl DemoArgs {
     async fn demo(&self, world: &World) -> Result<(), Failure> {
         let file = match &self.file {
             Some(file) => file.clone(),
-            None => std::env::current_exe()
-                .map_err(|cause| Failure::local_file("find", Path::new(PROGRAM), &cause))?,
+            None => std::env::current_exe().map_err(Failure::cannot("find", Path::new(PROGRAM)))?,
         };
 
         // Open the file now, to report an unusable one before the cluster starts.
@@ -51,7 +50,7 @@ impl DemoArgs {
         let is_text = |name: &FileName| name.to_string().as_bytes() == name.as_bytes();
         let name = match base_name(&file) {
             Ok(name) if is_text(&name) => name,
-            _ => FileName::new("file").map_err(|error| Failure::new(FailureKind::Other, error))?,
+            _ => FileName::new("file").map_err(Failure::other)?,
         };
 
         let mut journal = Journal::start(NOTES, |verb, name| {

@@ -3,7 +3,7 @@
 //! The simulator is a separate program because it replaces functions of the C library.
 
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::failure::{Failure, plain};
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt;
@@ -33,16 +33,14 @@ impl SimArgs {
         let directory = own_path.as_deref().and_then(Path::parent);
         let Some(program) = find(directory, env::var_os("PATH").as_deref()) else {
             let message = format!("cannot find {PROGRAM} next to this program or in the PATH");
-            return Err(Failure::new(FailureKind::NotFound, message)
-                .hint("build it: cargo build --release -p dfs-sim"));
+            return Err(
+                Failure::not_found(message).hint("build it: cargo build --release -p dfs-sim")
+            );
         };
 
         // `exec` replaces this process, and returns only if it fails.
         let cause = Command::new(&program).args(self.arguments).exec();
-        Err(Failure::new(
-            FailureKind::Other,
-            format_args!("cannot run {}: {}", program.display(), plain(&cause)),
-        ))
+        Err(Failure::other(format_args!("cannot run {}: {}", program.display(), plain(&cause))))
     }
 }
 

@@ -7,7 +7,7 @@ use crate::view::output::{print, print_lines};
 use crate::view::table::count;
 use crate::view::terminal::{Stream, Tone};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_machine::doctor::{
     CheckResult, Finding, check_client, check_disk, check_machine, check_system,
 };
@@ -100,10 +100,10 @@ impl DoctorArgs {
 
         match findings.iter().filter(|finding| finding.result == CheckResult::Problem).count() {
             0 => Ok(()),
-            problems => Err(Failure::new(
-                FailureKind::Other,
-                format_args!("found {}", count(problems as u64, "problem", "problems")),
-            )),
+            problems => Err(Failure::other(format_args!(
+                "found {}",
+                count(problems as u64, "problem", "problems")
+            ))),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! `invite`: creates, lists and revokes invitations.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
@@ -126,34 +125,25 @@ impl InviteArgs {
             InviteVerb::User { name, terms } => (InvitedRole::User(name), terms),
             InviteVerb::Admin { name, terms } => (InvitedRole::Admin(name), terms),
             InviteVerb::List { json, cluster } => {
-                return run_with_client(
-                    |world| cluster.client(world),
-                    async |_, client| list(client, json).await,
-                );
+                return cluster.run(async |_, client| list(client, json).await);
             }
             InviteVerb::Revoke { id, cluster } => {
-                return run_with_client(
-                    |world| cluster.client(world),
-                    async |_, client| revoke(client, &id).await,
-                );
+                return cluster.run(async |_, client| revoke(client, &id).await);
             }
         };
 
-        run_with_client(
-            |world| terms.cluster.client(world),
-            async |_, client| {
-                // Invitations only work in a cluster that signs and renews certificates itself.
-                if !client.joining().credentials().is_renewable() {
-                    return Err(ClientError::Refused(JoinRefusal::NoIssuer.into()).into());
-                }
+        terms.cluster.run(async |_, client| {
+            // Invitations only work in a cluster that signs and renews certificates itself.
+            if !client.joining().credentials().is_renewable() {
+                return Err(ClientError::Refused(JoinRefusal::NoIssuer.into()).into());
+            }
 
-                if let InvitedRole::User(name) = &role {
-                    add_if_new(client, name).await?;
-                }
+            if let InvitedRole::User(name) = &role {
+                add_if_new(client, name).await?;
+            }
 
-                invite(client, role, terms.uses, terms.time.unwrap_or(VALIDITY_DEFAULT)).await
-            },
-        )
+            invite(client, role, terms.uses, terms.time.unwrap_or(VALIDITY_DEFAULT)).await
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use crate::command::own_client_file::OwnFileArgs;
 use crate::command::{own_client_file, runtime};
 use crate::view::output::{NOTES, note};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{Invitation, ShellCommand, advice};
 use dfs_core::types::unit::count;
 use dfs_core::wire::metadata::InvitedRole;
@@ -133,11 +133,8 @@ impl JoinArgs {
         // `--data` takes any number of values, so it also consumes an invitation that follows it.
         let is_invitation = |text: &str| text.parse::<Invitation>().is_ok();
         if self.data.iter().any(|directory| directory.path().to_str().is_some_and(is_invitation)) {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                "the invitation was given as a directory",
-            )
-            .hint("put it before --data"));
+            return Err(Failure::usage("the invitation was given as a directory")
+                .hint("put it before --data"));
         }
 
         read_invitation(&self.invitation, "invite")
@@ -167,11 +164,8 @@ impl JoinArgs {
             _ => return Ok(()),
         };
 
-        Err(Failure::new(
-            FailureKind::Usage,
-            format_args!("this invitation is for {role}, which means {cause}"),
-        )
-        .hint(fix))
+        Err(Failure::usage(format_args!("this invitation is for {role}, which means {cause}"))
+            .hint(fix))
     }
 }
 
@@ -203,9 +197,9 @@ pub fn read_invitation(argument: &str, command: &'static str) -> Result<Invitati
         } else {
             input.read_to_string(&mut text)
         };
-        result.map_err(|cause| Failure::local_file("read", Path::new("standard input"), &cause))?;
+        result.map_err(Failure::cannot("read", Path::new("standard input")))?;
     }
 
     let hint = format!("copy the whole line that `{}` printed", ShellCommand::dfs(command));
-    text.parse().map_err(|error| Failure::new(FailureKind::Usage, error).hint(hint))
+    text.parse().map_err(|error| Failure::usage(error).hint(hint))
 }

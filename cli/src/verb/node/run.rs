@@ -6,7 +6,7 @@ use crate::command::allocator::keep_buffers_while;
 use crate::command::machine_options::MachineArgs;
 use crate::command::{build, runtime};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::limit::METADATA_THREADS_MAX;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_core::types::id::Role;
@@ -121,10 +121,7 @@ impl NodeArgs {
     ) -> Result<Option<InitialiseCluster>, Failure> {
         let Some(members) = &self.members else { return Ok(None) };
         if self.role != Role::Metadata {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                "only a metadata node can initialise a cluster",
-            ));
+            return Err(Failure::usage("only a metadata node can initialise a cluster"));
         }
 
         members.check(settings)?;
@@ -162,16 +159,16 @@ impl NodeArgs {
         let node = file
             .nodes_of(self.role)
             .find(|node| self.flags.0.contains(&("node", node.name.id.to_string())));
-        let node = node
-            .ok_or_else(|| Failure::new(FailureKind::NotFound, "this machine has no such node"))?;
+        let node = node.ok_or_else(|| Failure::not_found("this machine has no such node"))?;
         directory.settings(&file, node, parse)
     }
 
     /// Loads an S3 gateway's settings, starts logging, and runs the gateway until it exits.
     fn run_gateway(self) -> Result<(), Failure> {
         if self.join || self.init {
-            return Err(Failure::new(FailureKind::Usage, "a gateway has no data directory")
-                .hint("omit --join and --init"));
+            return Err(
+                Failure::usage("a gateway has no data directory").hint("omit --join and --init")
+            );
         }
 
         let machine = self.machine()?;
@@ -194,7 +191,7 @@ impl NodeArgs {
     /// Returns the default cluster settings with the `--set` options applied.
     fn cluster_settings(&self) -> Result<ClusterSettings, Failure> {
         let settings = ClusterSettings::default().changed(&self.changes);
-        settings.map_err(|error| Failure::new(FailureKind::Usage, error).hint(error.fix()))
+        settings.map_err(|error| Failure::usage(error).hint(error.fix()))
     }
 }
 
@@ -202,6 +199,7 @@ impl NodeArgs {
 mod tests {
     use super::*;
     use clap::Parser;
+    use dfs_client::failure::FailureKind;
     use dfs_nodes::settings::SETTINGS;
 
     #[derive(Debug, Parser)]

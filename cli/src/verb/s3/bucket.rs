@@ -3,7 +3,6 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::deletion::DeletionArgs;
 use crate::command::name_argument::{bucket_name, directory_name};
-use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
@@ -186,63 +185,59 @@ impl BucketArgs {
         | BucketVerb::List { cluster, .. }
         | BucketVerb::Remove { cluster, .. }) = &self.verb;
 
-        run_with_client(
-            |world| cluster.client(world),
-            async |world, client| match &self.verb {
-                BucketVerb::Create { object_lock, bucket } => {
-                    create(client, CreateBucket { has_locking: *object_lock, ..bucket.request() })
-                        .await
-                }
-                BucketVerb::Adopt { bucket, deletion } => {
-                    check_links(client, &bucket.name).await?;
+        cluster.run(async |world, client| match &self.verb {
+            BucketVerb::Create { object_lock, bucket } => {
+                create(client, CreateBucket { has_locking: *object_lock, ..bucket.request() }).await
+            }
+            BucketVerb::Adopt { bucket, deletion } => {
+                check_links(client, &bucket.name).await?;
 
-                    let owner = bucket.owner.as_deref();
-                    let loss = client.deletion_by_bucket_owner(&bucket.name, owner).await?;
-                    deletion.confirm(world, loss.as_slice()).await?;
+                let owner = bucket.owner.as_deref();
+                let loss = client.deletion_by_bucket_owner(&bucket.name, owner).await?;
+                deletion.confirm(world, loss.as_slice()).await?;
 
-                    create(client, CreateBucket { adopts: true, ..bucket.request() }).await?;
+                create(client, CreateBucket { adopts: true, ..bucket.request() }).await?;
 
-                    // A link may have been made meanwhile. From now on, none can cross the border.
-                    check_links(client, &bucket.name).await.map_err(|failure| {
-                        let message = format!("the bucket was adopted, but {}", failure.message);
-                        Failure { message, ..failure }
-                    })
-                }
-                BucketVerb::Set { name, owner, deletion, .. } => {
+                // A link may have been made meanwhile. From now on, none can cross the border.
+                check_links(client, &bucket.name).await.map_err(|failure| {
+                    let message = format!("the bucket was adopted, but {}", failure.message);
+                    Failure { message, ..failure }
+                })
+            }
+            BucketVerb::Set { name, owner, deletion, .. } => {
+                let directory = client.buckets().find(name).await?.info.directory;
+                let loss = client.deletion_by_bucket_owner(name, Some(owner)).await?;
+                deletion.confirm(world, loss.as_slice()).await?;
+
+                client.buckets().set_owner(directory, owner).await?;
+                note(format_args!("{name} is now a bucket owned by {owner}"));
+                Ok(())
+            }
+            BucketVerb::Accept(AcceptArgs { name, .. }) => {
+                accept(client, AcceptBucket { name: name.clone(), for_everyone: false }).await
+            }
+            BucketVerb::Confirm(AcceptArgs { name, .. }) => {
+                accept(client, AcceptBucket { name: name.clone(), for_everyone: true }).await
+            }
+            BucketVerb::Chmod { mode, names, .. } => {
+                for name in names {
                     let directory = client.buckets().find(name).await?.info.directory;
-                    let loss = client.deletion_by_bucket_owner(name, Some(owner)).await?;
-                    deletion.confirm(world, loss.as_slice()).await?;
-
-                    client.buckets().set_owner(directory, owner).await?;
-                    note(format_args!("{name} is now a bucket owned by {owner}"));
-                    Ok(())
+                    client.buckets().set_mode(directory, *mode).await?;
+                    note(format_args!("{name} now has the mode {:04o}", u32::from(*mode)));
                 }
-                BucketVerb::Accept(AcceptArgs { name, .. }) => {
-                    accept(client, AcceptBucket { name: name.clone(), for_everyone: false }).await
-                }
-                BucketVerb::Confirm(AcceptArgs { name, .. }) => {
-                    accept(client, AcceptBucket { name: name.clone(), for_everyone: true }).await
-                }
-                BucketVerb::Chmod { mode, names, .. } => {
-                    for name in names {
-                        let directory = client.buckets().find(name).await?.info.directory;
-                        client.buckets().set_mode(directory, *mode).await?;
-                        note(format_args!("{name} now has the mode {:04o}", u32::from(*mode)));
-                    }
-                    Ok(())
-                }
-                BucketVerb::List { json, .. } => list(client, *json).await,
-                BucketVerb::Remove { name, keep_files, .. } => {
-                    let directory =
-                        if *keep_files { BucketDirectory::Keep } else { BucketDirectory::Remove };
-                    note(
-                        remove_bucket(client, &client.buckets().find(name).await?.info, directory)
-                            .await?,
-                    );
-                    Ok(())
-                }
-            },
-        )
+                Ok(())
+            }
+            BucketVerb::List { json, .. } => list(client, *json).await,
+            BucketVerb::Remove { name, keep_files, .. } => {
+                let directory =
+                    if *keep_files { BucketDirectory::Keep } else { BucketDirectory::Remove };
+                note(
+                    remove_bucket(client, &client.buckets().find(name).await?.info, directory)
+                        .await?,
+                );
+                Ok(())
+            }
+        })
     }
 }
 
@@ -272,7 +267,7 @@ async fn check_links(client: &Client, bucket: &BucketName) -> Result<(), Failure
 
     let files = count(names.len() as u64, "file has", "files have");
     let message = format!("{files} hard links outside {bucket}; the first is {first}");
-    Err(Failure::new(FailureKind::Refused, message).hint(
+    Err(Failure::refused(message).hint(
         "replace these files with copies: the bucket's settings do not protect their other names",
     ))
 }

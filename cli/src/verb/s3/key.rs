@@ -2,14 +2,13 @@
 
 use super::secret::read_secret;
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
 use crate::verb::lab::cluster::DirectoryArgs;
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
 use dfs_client::Advice;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::operation::key::create_key;
 use dfs_client::report::moment::utc;
 use dfs_client::report::rfc3339;
@@ -186,27 +185,22 @@ impl AccessKeyArgs {
         | AccessKeyVerb::Revoke { cluster, .. }
         | AccessKeyVerb::Import { cluster, .. }) = &self.verb;
 
-        run_with_client(
-            |world| cluster.client(world),
-            async |world, client| match &self.verb {
-                AccessKeyVerb::Create(arguments) => arguments.run(world, client).await,
-                AccessKeyVerb::List { user, json, .. } => {
-                    list(client, user.as_deref(), *json).await
-                }
-                AccessKeyVerb::Revoke { id, .. } => {
-                    let key = client.access_keys().revoke(id).await?;
-                    note(format_args!("revoked access key {id} for {}", key.user));
-                    Ok(())
-                }
-                AccessKeyVerb::Import { id, user, .. } => {
-                    let secret = read_secret(world, Path::new("-")).await?.parse::<AccessSecret>();
-                    let secret = secret.map_err(|error| Failure::new(FailureKind::Usage, error))?;
-                    client.access_keys().import(id.clone(), secret, Some(user)).await?;
-                    note(format_args!("imported access key {id} for {user}"));
-                    Ok(())
-                }
-            },
-        )
+        cluster.run(async |world, client| match &self.verb {
+            AccessKeyVerb::Create(arguments) => arguments.run(world, client).await,
+            AccessKeyVerb::List { user, json, .. } => list(client, user.as_deref(), *json).await,
+            AccessKeyVerb::Revoke { id, .. } => {
+                let key = client.access_keys().revoke(id).await?;
+                note(format_args!("revoked access key {id} for {}", key.user));
+                Ok(())
+            }
+            AccessKeyVerb::Import { id, user, .. } => {
+                let secret = read_secret(world, Path::new("-")).await?.parse::<AccessSecret>();
+                let secret = secret.map_err(Failure::usage)?;
+                client.access_keys().import(id.clone(), secret, Some(user)).await?;
+                note(format_args!("imported access key {id} for {user}"));
+                Ok(())
+            }
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use crate::command::runtime::run;
 use crate::verb::lab::cluster::DirectoryArgs;
 use crate::view::output::print;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::s3::{Credentials, Endpoint, REGION, Request, object_path, presign, validity};
 use dfs_client::{World, advice};
 use std::fmt::Display;
@@ -82,11 +82,8 @@ impl PresignArgs {
 
         match (variable("AWS_ACCESS_KEY_ID")?, variable("AWS_SECRET_ACCESS_KEY")?) {
             (Some(id), Some(secret)) => Ok((endpoint, Credentials { id, secret })),
-            _ => Err(Failure::new(
-                FailureKind::Usage,
-                "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set",
-            )
-            .hint(advice!("{} prints them", "s3 key create"))),
+            _ => Err(Failure::usage("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set")
+                .hint(advice!("{} prints them", "s3 key create"))),
         }
     }
 }
@@ -95,7 +92,5 @@ impl PresignArgs {
 fn variable<T: FromStr<Err: Display>>(name: &str) -> Result<Option<T>, Failure> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
     let result = value.map(|value| value.to_string_lossy().parse()).transpose();
-    result.map_err(|error| {
-        Failure::new(FailureKind::Usage, format_args!("{name} is not valid: {error}"))
-    })
+    result.map_err(|error| Failure::usage(format_args!("{name} is not valid: {error}")))
 }

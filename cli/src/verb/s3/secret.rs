@@ -2,10 +2,9 @@
 //! derived.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use clap::{Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::local_file::blocking;
 use dfs_client::secret_file::{decode, encode};
 use dfs_client::{Client, ClientError, World, advice, local_file};
@@ -60,13 +59,10 @@ impl SecretArgs {
         let (SecretVerb::Export(FileArgs { file, cluster })
         | SecretVerb::Import(FileArgs { file, cluster })) = &self.verb;
 
-        run_with_client(
-            |world| cluster.client(world),
-            async |world, client| match self.verb {
-                SecretVerb::Export(_) => export(client, file).await,
-                SecretVerb::Import(_) => import(world, client, file).await,
-            },
-        )
+        cluster.run(async |world, client| match self.verb {
+            SecretVerb::Export(_) => export(client, file).await,
+            SecretVerb::Import(_) => import(world, client, file).await,
+        })
     }
 }
 
@@ -76,7 +72,7 @@ async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
     // Never overwrite a file: it may hold the only copy of an earlier secret.
     if !is_stdout && path.symlink_metadata().is_ok() {
         let message = format!("{} already exists", path.display());
-        return Err(Failure::new(FailureKind::AlreadyExists, message).hint("choose another file"));
+        return Err(Failure::already_exists(message).hint("choose another file"));
     }
 
     let secret = client.access_keys().export_secret().await?;
@@ -95,16 +91,15 @@ async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
 /// Restores the master secret of all S3 access keys from a file, after a metadata recovery.
 async fn import(world: &World, client: &Client, path: &Path) -> Result<(), Failure> {
     let secret = decode(&read_secret(world, path).await?).ok_or_else(|| {
-        Failure::new(FailureKind::Usage, "the secret must be 64 hexadecimal digits")
+        Failure::usage("the secret must be 64 hexadecimal digits")
             .hint(advice!("use the file written by {}", "s3 secret export"))
     })?;
 
     client.access_keys().import_secret(secret).await.map_err(|error| match error {
-        ClientError::Refused(Refusal::NotFound) => Failure::new(
-            FailureKind::Refused,
-            "this cluster's access keys were not created with this secret",
-        )
-        .hint("nothing was changed; check the file and --cluster"),
+        ClientError::Refused(Refusal::NotFound) => {
+            Failure::refused("this cluster's access keys were not created with this secret")
+                .hint("nothing was changed; check the file and --cluster")
+        }
         _ => error.into(),
     })?;
 
@@ -128,7 +123,6 @@ pub(super) async fn read_secret(world: &World, path: &Path) -> Result<String, Fa
         }
     };
 
-    let text =
-        blocking(world, read).await?.map_err(|cause| Failure::local_file("read", path, &cause))?;
+    let text = blocking(world, read).await?.map_err(Failure::cannot("read", path))?;
     Ok(text.trim().to_owned())
 }

@@ -1,7 +1,7 @@
 //! Finds the chunks at risk. The leader skips those that its census proves safe.
 
 use super::Admin;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::metadata::{
     AssessCopies, AssessmentProgress, ChunkTotals, CountCopies, CountMethod, FileAtRisk,
@@ -48,7 +48,7 @@ impl Admin<'_> {
         let mut read_groups = 0;
 
         loop {
-            let page = self.0.leader.ask(&request, Subject::Cluster).await?;
+            let page = self.0.ask_cluster(&request).await?;
 
             if page.has_restarted {
                 totals = ChunkTotals::default();
@@ -102,7 +102,7 @@ impl Admin<'_> {
         let mut page_count = 0;
 
         loop {
-            let page = self.0.leader.ask(&request, Subject::Cluster).await?;
+            let page = self.0.ask_cluster(&request).await?;
             totals += page.totals;
             report_files(page.files, page.others, &mut at_risk);
             if page.next.is_none() {

@@ -202,7 +202,7 @@ impl Admin<'_> {
 
     /// Returns the revocation lists and key admissions that are still pending after a recovery.
     pub async fn admission_waits(self) -> Result<AdmissionWaits, ClientError> {
-        self.0.leader.ask(&ShowAdmission {}, Subject::Cluster).await
+        self.0.ask_cluster(&ShowAdmission {}).await
     }
 
     /// Makes the cluster accept an unknown key.
@@ -217,27 +217,27 @@ impl Admin<'_> {
         key: KeyId,
         holder: Option<KeyHolder>,
     ) -> Result<bool, ClientError> {
-        self.0.ask_once(&AdmitKey { key, holder }, Subject::Cluster).await
+        self.0.ask_cluster_once(&AdmitKey { key, holder }).await
     }
 
     /// After a recovery, stops waiting for the revocation lists of these storage nodes.
     ///
     /// If only these nodes know that a key was revoked, that key is valid again until they return.
     pub async fn skip_revocation_lists(self, nodes: Vec<NodeId>) -> Result<(), ClientError> {
-        self.0.leader.ask(&SkipRevocationLists { nodes }, Subject::Cluster).await
+        self.0.ask_cluster(&SkipRevocationLists { nodes }).await
     }
 
     /// Accepts the recovered rights or locks, although the recovery may have lost withdrawals.
     ///
     /// Returns false if the cluster was not waiting for that.
     pub async fn confirm_recovery(self, kind: WithdrawalKind) -> Result<bool, ClientError> {
-        self.0.leader.ask(&ConfirmRecovery { kind }, Subject::Cluster).await
+        self.0.ask_cluster(&ConfirmRecovery { kind }).await
     }
 
     /// Binds this client's key to a host, so that removing the host revokes the key.
     ///
     /// Any user can do this, once.
     pub async fn set_key_host(self, host: &str) -> Result<(), ClientError> {
-        self.0.leader.ask(&SetKeyHost { host: host.to_owned() }, Subject::Cluster).await
+        self.0.ask_cluster(&SetKeyHost { host: host.to_owned() }).await
     }
 }

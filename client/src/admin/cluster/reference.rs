@@ -3,7 +3,7 @@
 //! A reference is anything that uses a blob, such as a file, an older version or a trash item.
 
 use super::Admin;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{BlobNumber, GroupId};
 use dfs_core::wire::metadata::{
@@ -25,7 +25,7 @@ pub struct LostReference {
 impl Admin<'_> {
     /// Returns a limited number of a blob's references.
     pub async fn references_of(self, blob: BlobNumber) -> Result<Vec<BlobReference>, ClientError> {
-        self.0.leader.ask(&FindReferences { blob }, Subject::Cluster).await
+        self.0.ask_cluster(&FindReferences { blob }).await
     }
 
     /// Returns up to `limit` references that have a chunk without a live replica.
@@ -68,7 +68,7 @@ impl Admin<'_> {
     pub async fn abandon(self, lost: &LostReference) -> Result<Option<ReferenceFate>, ClientError> {
         match self
             .0
-            .ask_once(&Abandon { reference: lost.reference.id, lost: lost.group }, Subject::Cluster)
+            .ask_cluster_once(&Abandon { reference: lost.reference.id, lost: lost.group })
             .await
         {
             Err(ClientError::Refused(Refusal::NotFound)) => Ok(None),

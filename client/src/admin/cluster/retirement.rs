@@ -2,7 +2,7 @@
 
 use super::{Admin, PrecautionError};
 use crate::admin::joining::Joining;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use dfs_core::health::maintenance::{
     MaintenanceRisk, check_left, find_member_risk, find_risk, members_on_hosts,
     other_unchecked_node,
@@ -414,7 +414,7 @@ impl Admin<'_> {
         nodes: Vec<NodeName>,
         until: ClusterTime,
     ) -> Result<Vec<NodeId>, ClientError> {
-        self.0.leader.ask(&ExcuseMembers { nodes, until }, Subject::Cluster).await
+        self.0.ask_cluster(&ExcuseMembers { nodes, until }).await
     }
 
     /// Checks that the cluster can do without the `leaving` metadata nodes.

@@ -1,7 +1,7 @@
 //! Shows which builds the nodes run, and finalizes an upgrade.
 
 use super::Admin;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use dfs_core::format::FormatLevel;
 use dfs_core::format::build::Build;
 use dfs_core::model::NarrowedGrant;
@@ -73,7 +73,7 @@ impl Admin<'_> {
         let mut grants = Vec::new();
         let mut request = ListNarrowings::default();
         loop {
-            let page = match self.0.leader.ask(&request, Subject::Cluster).await {
+            let page = match self.0.ask_cluster(&request).await {
                 Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::NotPermitted)) => {
                     return Ok(None);
                 }
@@ -94,7 +94,7 @@ impl Admin<'_> {
     pub async fn until_grants_narrowed(self) -> Result<bool, ClientError> {
         let start = Instant::now();
         let first_page = ListNarrowings::default();
-        while self.0.leader.ask(&first_page, Subject::Cluster).await?.next.is_some() {
+        while self.0.ask_cluster(&first_page).await?.next.is_some() {
             if start.elapsed() > NARROWING_WAIT_MAX {
                 return Ok(false);
             }
@@ -106,7 +106,7 @@ impl Admin<'_> {
     /// Makes the metadata leader write an up-to-date Raft snapshot, and waits for it.
     pub async fn take_raft_snapshot(self) -> Result<(), ClientError> {
         let request = TakeSnapshot { index: self.status().await?.applied };
-        while !self.0.leader.ask(&request, Subject::Cluster).await? {
+        while !self.0.ask_cluster(&request).await? {
             sleep(POLL).await;
         }
         Ok(())
@@ -120,6 +120,6 @@ impl Admin<'_> {
     /// # Errors
     /// A node that is not removed lacks support for the level, or a metadata node does not respond.
     pub async fn raise_level(self, level: FormatLevel) -> Result<bool, ClientError> {
-        self.0.ask_once(&RaiseLevel { level }, Subject::Cluster).await
+        self.0.ask_cluster_once(&RaiseLevel { level }).await
     }
 }

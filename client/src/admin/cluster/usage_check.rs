@@ -1,7 +1,7 @@
 //! Checks the usage totals that the cluster keeps for each directory.
 
 use crate::files::connection::ClientContext;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::CheckUsage;
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ async fn find_wrong_sums(
     let mut request = CheckUsage { from: None };
 
     for _ in 0..pages_max {
-        let page = client.leader.ask(&request, Subject::Cluster).await?;
+        let page = client.ask_cluster(&request).await?;
         directories.extend(page.wrong.into_iter().take(WRONG_SUMS_MAX - directories.len()));
         if page.next.is_none() || directories.len() == WRONG_SUMS_MAX {
             return Ok(Some(directories));

@@ -188,7 +188,7 @@ impl Originals {
 
     async fn list(&self, after: Option<InodeId>, limit: u32) -> Result<MarkedCopies, ClientError> {
         let request = ListMarkedCopies { root: self.root, after, limit };
-        self.target.client.leader.ask(&request, Subject::Cluster).await
+        self.target.client.ask_cluster(&request).await
     }
 
     async fn flush(&self) -> Result<(), ClientError> {
@@ -295,7 +295,7 @@ impl Mirrors {
         loop {
             let after = records.last().map(|record| record.path.clone());
             let request = ListDeletedSettings { root, after };
-            let page = self.0.tree.client.leader.ask(&request, Subject::Cluster).await?;
+            let page = self.0.tree.client.ask_cluster(&request).await?;
 
             if page.is_empty() {
                 return Ok(records);

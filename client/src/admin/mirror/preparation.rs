@@ -113,7 +113,7 @@ impl Client {
         let mut next_cursor = Some(SetupCursor::Start);
         while let Some(cursor) = next_cursor {
             let request = DescribeSetup { root, snapshot: None, known_stamp: None, cursor };
-            let page = self.context.leader.ask(&request, Subject::Cluster).await?;
+            let page = self.context.ask_cluster(&request).await?;
             own_entries.extend(page.entries);
             for OutsideRight { principal, target } in page.outside {
                 match target.and_then(|target| facts.related.get_mut(&target)) {
@@ -257,7 +257,7 @@ impl Client {
         }
 
         let request = RecordPrepared { root, item, is_prepared: prepared.is_some() };
-        self.context.ask_once(&request, Subject::Cluster).await
+        self.context.ask_cluster_once(&request).await
     }
 
     /// Sends the request that makes a step's change.
@@ -291,7 +291,7 @@ impl Client {
                 self.users().add_with_settings(&user, None, settings).await
             }
             SetupItem::Home { user, directory } if is_withdrawal => {
-                context.ask_once(&ClearHome { user, directory }, Subject::Cluster).await
+                context.ask_cluster_once(&ClearHome { user, directory }).await
             }
             SetupItem::Membership { user, group } => {
                 let membership =
@@ -318,13 +318,13 @@ impl Client {
             }
             SetupItem::Bucket { directory, .. } if is_withdrawal => {
                 let request = RemoveBucket { bucket: directory, keeps_files: true };
-                context.ask_once(&request, Subject::Cluster).await
+                context.ask_cluster_once(&request).await
             }
             SetupItem::Bucket { directory, owner: Some(owner) }
                 if step.action != SetupAction::Add =>
             {
                 let request = SetBucketOwner { bucket: directory, owner };
-                context.ask_once(&request, Subject::Cluster).await.map(drop)
+                context.ask_cluster_once(&request).await.map(drop)
             }
             SetupItem::Bucket { directory, owner } => {
                 // This request names its directory by path, which may have changed since the plan.
@@ -341,7 +341,7 @@ impl Client {
                     has_locking: false,
                     acl: BucketAcl::new(),
                 };
-                context.ask_once(&request, Subject::Cluster).await.map(drop)
+                context.ask_cluster_once(&request).await.map(drop)
             }
             SetupItem::BucketSetting { directory, setting } => {
                 let change =

@@ -138,7 +138,7 @@ impl<'c> SourceRoot<'c> {
             }
             _ => false,
         };
-        if is_gone { Ok(()) } else { Err(MirrorError::Source(error)) }
+        is_gone.ok_or(MirrorError::Source(error))
     }
 
     /// Returns the differences between two snapshots, or `None` if they exceed `bytes_max`.
@@ -439,7 +439,7 @@ impl Mirrors {
             let goal = self.run_round(source, limits, progress).await?;
             if find_snapshot(&old_snapshots, goal.id).is_none() {
                 // `is_last` is set on a snapshot that was taken while the source was demoted.
-                return if goal.is_last { Ok(()) } else { Err(MirrorError::NotDemoted) };
+                return goal.is_last.ok_or(MirrorError::NotDemoted);
             }
         }
     }

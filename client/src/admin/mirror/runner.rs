@@ -260,7 +260,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         let source = (self.connect)(settings.clone())?;
         self.source = Some((source.clone(), settings));
 
-        let request = source.context.leader.ask(&ShowTime {}, Subject::Cluster);
+        let request = source.context.ask_cluster(&ShowTime {});
         timeout(REPORT_INTERVAL, request).await.map_or(Ok(()), |reply| reply.map(drop))
     }
 

@@ -37,11 +37,11 @@ pub(super) async fn recorded_setup(
     part: RecordedPart,
 ) -> Result<RecordedPage, ClientError> {
     let mut request = ShowRecordedSetup { root, part, after: None };
-    let mut record = tree.client.leader.ask(&request, Subject::Cluster).await?;
+    let mut record = tree.client.ask_cluster(&request).await?;
 
     while record.next.is_some() {
         request.after = record.next;
-        let page = tree.client.leader.ask(&request, Subject::Cluster).await?;
+        let page = tree.client.ask_cluster(&request).await?;
         record.entries.extend(page.entries);
         record.next = page.next;
 
@@ -59,7 +59,7 @@ async fn source_setup(tree: &Tree, mut request: DescribeSetup) -> Result<SourceS
     let mut bytes = 0;
 
     for _ in 0..SETUP_PAGES_MAX {
-        let page = tree.client.leader.ask(&request, Subject::Cluster).await?;
+        let page = tree.client.ask_cluster(&request).await?;
         // A change during the listing is later than the snapshot, so it clears the stamp.
         setup.stamp = page.stamp;
         setup.is_complete &= !page.is_truncated;

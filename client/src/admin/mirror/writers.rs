@@ -2,7 +2,7 @@
 
 use super::{MirrorError, Mirrors};
 use crate::files::client::Client;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use dfs_core::limit::WRITE_REPORT_INTERVAL_MS;
 use dfs_core::wire::metadata::{FileTarget, ListWriters, SourceWriters};
 use std::time::Duration;
@@ -19,7 +19,7 @@ impl Mirrors {
         let request = ListWriters { directory: self.0.target() };
         sleep(REPORT_DELAY).await;
 
-        self.0.tree.client.leader.ask(&request, Subject::Cluster).await
+        self.0.tree.client.ask_cluster(&request).await
     }
 
     /// Asks this target's source whether its demotion interrupted writes.
@@ -33,7 +33,7 @@ impl Mirrors {
         source: &Client,
     ) -> Result<Option<bool>, MirrorError> {
         let request = ListWriters { directory: FileTarget::Inode(self.role().await?.source.root) };
-        let reply = source.context.leader.ask(&request, Subject::Cluster).await;
+        let reply = source.context.ask_cluster(&request).await;
         Ok(reply.ok().and_then(|writers| writers.has_writers))
     }
 }

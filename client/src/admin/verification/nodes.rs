@@ -6,7 +6,7 @@
 
 use crate::files::connection::ClientContext;
 use dfs_core::limit::{COPY_CHECKS_PER_CLIENT_MAX, PEER_BACKOFF};
-use dfs_core::types::id::{NodeId, Role};
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{CheckCopies, CheckedCopies, CopyState};
 use dfs_transport::exchange::CallError;
@@ -102,8 +102,7 @@ async fn ask(
     request: &CheckCopies,
     bytes: u32,
 ) -> Result<Vec<CopyState>, CallError> {
-    let destination =
-        Destination { address: address.address, role: Role::Storage, node: Some(address.node) };
+    let destination = Destination::storage(address.node, address.address);
     let read_time = Duration::from_secs((bytes / DISK_BYTES_PER_SECOND_MIN).into());
     let stall_timeout = client.settings.stall_timeout;
     let deadline = Instant::now() + client.settings.operation_timeout + read_time;

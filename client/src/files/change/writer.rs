@@ -108,6 +108,28 @@ pub trait FileChange: Send {
     }
 }
 
+/// A commit that needs no upload, such as an empty file or a copy that shares its blobs.
+impl FileChange for Commit<()> {
+    type Error = ClientError;
+
+    fn error(error: ClientError) -> ClientError {
+        error
+    }
+
+    async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
+        Ok(self.clone())
+    }
+
+    async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
+        Ok(StagedUpload::default())
+    }
+
+    /// Fails with `cause`, because there is no upload to repeat.
+    fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
+        Err(cause)
+    }
+}
+
 /// Makes changes to the bytes of files, each atomically and exactly once. See
 /// [`Client::writer`](crate::Client::writer).
 #[derive(Clone, Copy, Debug)]

@@ -93,7 +93,7 @@ impl Buckets<'_> {
     /// # Errors
     /// There is no such bucket, or a user who is no administrator accepts it for everyone.
     pub async fn accept(self, request: &AcceptBucket) -> Result<Option<String>, ClientError> {
-        match self.0.leader.ask(request, Subject::Cluster).await {
+        match self.0.ask_cluster(request).await {
             // Before format level 5, all buckets count as confirmed.
             Err(ClientError::Refused(Refusal::LevelTooLow { .. } | Refusal::UnknownMethod)) => {
                 let name = request.name.to_string().parse();
@@ -140,7 +140,7 @@ impl Buckets<'_> {
     /// # Errors
     /// There is no such bucket.
     pub async fn find(self, name: &BucketName) -> Result<FoundBucket, ClientError> {
-        self.0.leader.ask(&FindBucket { name: name.clone() }, Subject::Cluster).await
+        self.0.ask_cluster(&FindBucket { name: name.clone() }).await
     }
 
     /// Returns all settings of a bucket.
@@ -148,7 +148,7 @@ impl Buckets<'_> {
     /// # Errors
     /// There is no such bucket, or this client may not manage it.
     pub async fn show(self, bucket: InodeId) -> Result<BucketDetails, ClientError> {
-        self.0.leader.ask(&ShowBucket { bucket }, Subject::Cluster).await
+        self.0.ask_cluster(&ShowBucket { bucket }).await
     }
 
     /// Returns this client's buckets, sorted by name. An administrator gets all buckets.

@@ -5,8 +5,7 @@
 
 use super::Objects;
 use super::put::stored_object;
-use crate::files::change::writer::{FileChange, FileWriter};
-use crate::files::commit::StagedUpload;
+use crate::files::change::writer::FileWriter;
 use crate::files::error::ClientError;
 use crate::files::source::sparse::SparseLayout;
 use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision};
@@ -69,7 +68,7 @@ impl Objects<'_> {
         let is_partial = span.length > 0 && span.length < source.summary.size;
         let range =
             EditedRange { span: (0..span.length).into(), source: RangeSource::Base(span.offset) };
-        let commit = Commit {
+        let mut commit = Commit {
             base: if span.length > 0 || source.summary.size == 0 {
                 source.file.as_ref().map(|file| file.revision())
             } else {
@@ -79,7 +78,7 @@ impl Objects<'_> {
             ..Commit::whole(with_digests(source, span, target), Expect::Any, span.length)
         };
 
-        match Box::pin(FileWriter::new(self.0).write(&mut SharedCopy(commit))).await {
+        match Box::pin(FileWriter::new(self.0).write(&mut commit)).await {
             // Blobs cannot be shared across this directory boundary, would make too many
             // extents, or may be unreadable.
             Err(ClientError::Refused(
@@ -179,28 +178,4 @@ fn with_digests(source: &OpenedObject, span: FileSpan, mut target: CommitTarget)
         digests.clone_from(&source.summary.digests);
     }
     target
-}
-
-/// A copy that shares the source's blobs, so that its commit needs no upload.
-struct SharedCopy(Commit<()>);
-
-impl FileChange for SharedCopy {
-    type Error = ClientError;
-
-    fn error(error: ClientError) -> ClientError {
-        error
-    }
-
-    async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
-        Ok(self.0.clone())
-    }
-
-    async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
-        Ok(StagedUpload::default())
-    }
-
-    /// Fails with `cause`, because this copy has no upload to repeat.
-    fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
-        Err(cause)
-    }
 }

@@ -2,7 +2,7 @@
 //! module joins them.
 
 use super::Objects;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
@@ -80,11 +80,7 @@ impl Objects<'_> {
 
         loop {
             let parts = PartRange { limit: rest.limit.min(LIST_PAGE_MAX as u16), ..rest };
-            let page = self
-                .0
-                .leader
-                .ask(&ListParts { upload: upload.clone(), parts }, Subject::Cluster)
-                .await?;
+            let page = self.0.ask_cluster(&ListParts { upload: upload.clone(), parts }).await?;
 
             let count = u16::try_from(page.parts.len()).unwrap_or(u16::MAX);
             let last_number = page.parts.last().map(|part| part.number);
@@ -117,7 +113,7 @@ impl Objects<'_> {
 
         loop {
             keys.limit = (limit - items.len()).max(1) as u32;
-            let page = self.0.leader.ask(&request(keys.clone(), after), Subject::Cluster).await?;
+            let page = self.0.ask_cluster(&request(keys.clone(), after)).await?;
 
             // Find the key and the id after which the next page begins.
             let cursor = match (page.passed, page.items.last()) {

@@ -234,6 +234,6 @@ impl<S: Source> FileChange for BodyCommit<'_, '_, S> {
     /// Forgets the unusable upload. Fails with `cause` unless the body can be uploaded again.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
         self.staged = None;
-        if self.stager.can_stage_again() { Ok(()) } else { Err(cause) }
+        self.stager.can_stage_again().ok_or(cause)
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the files whose data is lost or offline, with one request for a thousand healthy files.
 
 use super::Tree;
-use crate::files::error::{ClientError, ErrorKind, Subject};
+use crate::files::error::{ClientError, ErrorKind};
 use crate::files::transfer::download::is_readable;
 use dfs_core::limit::{CHECKED_INODES_MAX, DOWNLOADS_AT_ONCE};
 use dfs_core::model::refusal::Refusal;
@@ -31,9 +31,9 @@ impl Tree {
             };
 
             let checked = reply.checked as usize;
-            if !(1..=page.len()).contains(&checked) {
-                return Err(ClientError::InvalidReply("a reply covers other files than requested"));
-            }
+            (1..=page.len())
+                .contains(&checked)
+                .ok_or(ClientError::InvalidReply("a reply covers other files than requested"))?;
             lost.extend(reply.lost);
             doubtful.extend(reply.doubtful);
             rest = &rest[checked..];
@@ -63,7 +63,7 @@ impl Tree {
     async fn ask_for_lost(&self, files: &[&FileInfo]) -> Result<Option<LostFiles>, ClientError> {
         let request =
             FindLostFiles { revisions: files.iter().map(|file| file.revision()).collect() };
-        match self.client.leader.ask(&request, Subject::Cluster).await {
+        match self.client.ask_cluster(&request).await {
             Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(None),
             reply => reply.map(Some),
         }

@@ -57,7 +57,7 @@ impl Tree {
         &self,
         request: &OpenInSnapshot,
     ) -> Result<OpenedEntry, ClientError> {
-        self.client.leader.ask(request, Subject::Cluster).await
+        self.client.ask_cluster(request).await
     }
 
     /// Returns one page of a directory's entries in a snapshot.
@@ -151,7 +151,7 @@ impl Tree {
         let mut roots = Vec::new();
 
         loop {
-            let page = self.client.leader.ask(&request, Subject::Cluster).await?;
+            let page = self.client.ask_cluster(&request).await?;
             roots.extend(page.roots);
 
             // Stop after the last page, whose cursor is `None`, or if the cursor does not advance.
@@ -204,7 +204,7 @@ impl Snapshots {
 
         // Roots are listed by id, so this one begins the page that follows the previous id.
         let request = ListRoots { after: entry.inode().0.checked_sub(1).map(InodeId) };
-        let page = self.tree.client.leader.ask(&request, Subject::Cluster).await?;
+        let page = self.tree.client.ask_cluster(&request).await?;
         Ok(page.roots.into_iter().find(|root| root.inode == entry.inode()))
     }
 
@@ -244,7 +244,7 @@ impl Snapshots {
                 Err(ClientError::Refused(Refusal::Mirror(MirrorRefusal::RoundOpen)))
                     if pause <= ROUND_PAUSE_MAX =>
                 {
-                    tokio::time::sleep(pause).await;
+                    sleep(pause).await;
                     pause *= 2;
                 }
                 Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::LinksUnchecked))) => {

@@ -30,8 +30,7 @@ impl Tree {
         directory: InodeId,
         after: Option<InodeId>,
     ) -> Result<UsagePage, ClientError> {
-        let page: UsagePage =
-            self.client.leader.ask(&ListUsage { directory, after }, Subject::Cluster).await?;
+        let page: UsagePage = self.client.ask_cluster(&ListUsage { directory, after }).await?;
         // Reject a page that makes no progress, because the caller would loop forever.
         if page.more && page.directories.last().map(|(_, usage)| usage.inode) <= after {
             return Err(ClientError::InvalidReply(
@@ -61,8 +60,7 @@ impl Tree {
 
     /// Returns one page of all quotas. `after` is [`QuotaPage::next`] of the previous page.
     pub async fn quota_page(&self, after: Option<InodeId>) -> Result<QuotaPage, ClientError> {
-        let page: QuotaPage =
-            self.client.leader.ask(&ListQuotas { after }, Subject::Cluster).await?;
+        let page: QuotaPage = self.client.ask_cluster(&ListQuotas { after }).await?;
         // Reject a page that makes no progress, because the caller would loop forever.
         if page.next.is_some() && page.next <= after {
             return Err(ClientError::InvalidReply(
@@ -98,7 +96,7 @@ impl Tree {
 
     /// Like [`Tree::space`], but returns a [partial](Space::is_partial) result instead of waiting.
     pub async fn space_for_write(&self, inode: InodeId) -> Result<Space, ClientError> {
-        let space = self.client.leader.ask(&ShowSpace { inode }, Subject::Cluster).await?;
+        let space = self.client.ask_cluster(&ShowSpace { inode }).await?;
 
         let mut known_space = self.client.known_space.lock();
         *known_space = space.nodes.or(*known_space);
@@ -112,7 +110,7 @@ impl Tree {
     ///
     /// A client that is still running the upload gets an error.
     pub async fn abort_upload(&self, blob: BlobNumber) -> Result<bool, ClientError> {
-        match self.client.leader.ask(&AbortUpload { blob, nonce: None }, Subject::Cluster).await {
+        match self.client.ask_cluster(&AbortUpload { blob, nonce: None }).await {
             // Users other than administrators get this refusal both for a closed upload and for one
             // that they may not see.
             Err(ClientError::UploadGone { .. } | ClientError::Refused(Refusal::UploadGone)) => {

@@ -1,7 +1,7 @@
 //! Describes a move that would cross a directory's boundary, with advice.
 
 use crate::admin::boundary::{BoundaryKind, CrossedBoundary, CrossingDirection, CrossingItem};
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use dfs_core::advice;
 use dfs_core::types::name::FileName;
 use dfs_core::types::shell_command::ShellCommand;
@@ -37,7 +37,7 @@ pub fn of_crossing(from: &FileName, boundary: &CrossedBoundary) -> Failure {
     let command = ShellCommand::dfs(command);
     let message =
         format!("cannot move {from} {direction} {directory}, which {property}: {obstacle}");
-    Failure::new(FailureKind::Refused, message).hint(advice!(
+    Failure::refused(message).hint(advice!(
         "copy it with {}, and delete the source once that has succeeded; grants, quotas and \
          snapshots are not copied",
         command

@@ -36,7 +36,7 @@ fn moved() -> Advice {
 impl From<MirrorError> for Failure {
     fn from(error: MirrorError) -> Failure {
         let message = error.to_string();
-        let refused = |hint: Advice| Failure::new(FailureKind::Refused, &message).hint(hint);
+        let refused = |hint: Advice| Failure::refused(&message).hint(hint);
 
         match error {
             MirrorError::Local(error) if error.kind() == ErrorKind::Quota => Failure::from(error)
@@ -60,7 +60,7 @@ impl From<MirrorError> for Failure {
             // The error came from the caller's own code, and may already be a `Failure`.
             MirrorError::Caller(error) => match error.downcast::<Failure>() {
                 Ok(failure) => *failure,
-                Err(_) => Failure::new(FailureKind::Other, message),
+                Err(_) => Failure::other(message),
             },
             // Keep the outer message, which names the file, but use the cause's advice.
             MirrorError::Name { cause, .. } => {
@@ -143,8 +143,7 @@ mod tests {
 
     #[test]
     fn a_callers_failure_keeps_its_kind_and_advice() {
-        let failure =
-            Failure::new(FailureKind::LocalFile, "cannot write the key").hint("free some space");
+        let failure = Failure::local("cannot write the key").hint("free some space");
         assert_eq!(Failure::from(MirrorError::Caller(failure.clone().into())), failure);
     }
 }

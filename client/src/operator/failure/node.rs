@@ -2,7 +2,7 @@
 //! `dfs-cli`.
 
 use crate::admin::cluster::{NodeLookupError, PrecautionError};
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use crate::operator::report::words::names;
 use dfs_core::advice;
 use dfs_core::types::id::NodeName;
@@ -22,13 +22,13 @@ impl From<NodeLookupError> for Failure {
             }
         };
 
-        Failure::new(FailureKind::NotFound, error).hint(hint)
+        Failure::not_found(error).hint(hint)
     }
 }
 
 impl From<PrecautionError> for Failure {
     fn from(error: PrecautionError) -> Failure {
-        let refusal = Failure::new(FailureKind::Refused, &error);
+        let refusal = Failure::refused(&error);
 
         match error {
             PrecautionError::Request(cause) => cause.into(),
@@ -54,7 +54,7 @@ impl From<PrecautionError> for Failure {
                     "this would lock out {}: the cluster does not know their keys",
                     names(&nodes)
                 );
-                Failure::new(FailureKind::Refused, message).hint(advice!(
+                Failure::refused(message).hint(advice!(
                     "run {} on their machines first; if they are not yours, add {:#}",
                     "certs renew --recovery-key FILE",
                     "--force"

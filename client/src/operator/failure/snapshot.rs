@@ -25,10 +25,8 @@ impl From<SnapshotError> for Failure {
             SnapshotError::NoUndo(SnapshotRefusal::NotSnapshotter) => {
                 Failure::new(FailureKind::Denied, error).hint(without_undo())
             }
-            SnapshotError::NoUndo(_) => {
-                Failure::new(FailureKind::Refused, error).hint(without_undo())
-            }
-            SnapshotError::CrossingLinks(_) => Failure::new(FailureKind::Refused, error).hint(
+            SnapshotError::NoUndo(_) => Failure::refused(error).hint(without_undo()),
+            SnapshotError::CrossingLinks(_) => Failure::refused(error).hint(
                 "replace them with copies, or snapshot a directory that contains all their names",
             ),
         }

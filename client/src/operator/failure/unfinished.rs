@@ -5,7 +5,7 @@
 
 use crate::files::client::Client;
 use crate::files::error::ErrorKind;
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use dfs_core::advice;
 use dfs_core::types::advice::Advice;
 use dfs_core::types::name::FileName;
@@ -42,7 +42,7 @@ pub async fn check_finished(
     match client.buckets().find(&bucket).await {
         Ok(_) => {
             let message = format!("{} is unfinished, so {consequence}", file.name);
-            Err(Failure::new(FailureKind::Refused, message).hint(finish_file()))
+            Err(Failure::refused(message).hint(finish_file()))
         }
         Err(error) if error.kind() == ErrorKind::Unavailable => Err(error.into()),
         // The directory is no bucket, or the caller has no rights in it.

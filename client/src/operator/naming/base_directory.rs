@@ -1,6 +1,6 @@
 //! The directories in which this program keeps a user's files (XDG Base Directory Specification).
 
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use dfs_core::advice;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -42,11 +42,10 @@ impl BaseDirectory {
             .or_else(|| absolute_path("HOME").map(|home| home.join(below_home)));
 
         base.map(|base| base.join("dfs")).ok_or_else(|| {
-            Failure::new(FailureKind::Usage, format_args!("neither HOME nor {xdg_variable} is set"))
-                .hint(advice!(
-                    "set one of them, or specify the cluster's path with {:#}",
-                    "--cluster"
-                ))
+            Failure::usage(format_args!("neither HOME nor {xdg_variable} is set")).hint(advice!(
+                "set one of them, or specify the cluster's path with {:#}",
+                "--cluster"
+            ))
         })
     }
 }
@@ -61,6 +60,7 @@ pub fn local_cluster() -> Result<PathBuf, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failure::FailureKind;
     use std::path::Path;
 
     #[test]

@@ -5,7 +5,7 @@
 //! cluster file, or a cluster directory itself. With one entry per name, concurrent commands never
 //! edit the same file.
 
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use crate::operator::naming::base_directory::BaseDirectory;
 use dfs_core::advice;
 use dfs_core::types::shell_command::ShellCommand;
@@ -109,8 +109,7 @@ impl ClusterNames {
 
     /// Gives a name to the cluster at an absolute path. Fails if another cluster has the name.
     pub fn add(&self, name: &ClusterName, path: &Path) -> Result<(), Failure> {
-        fs::create_dir_all(&self.0)
-            .map_err(|cause| Failure::local_file("create directory", &self.0, &cause))?;
+        fs::create_dir_all(&self.0).map_err(Failure::cannot("create directory", &self.0))?;
 
         let entry = self.0.join(&name.0);
         let Err(cause) = std::os::unix::fs::symlink(path, &entry) else { return Ok(()) };
@@ -118,10 +117,10 @@ impl ClusterNames {
         // Creating the link failed. That is fine if the name already refers to the same path.
         match self.find(name) {
             Some(existing_path) if existing_path == path => Ok(()),
-            Some(existing_path) => Err(Failure::new(
-                FailureKind::AlreadyExists,
-                format_args!("{name} is already the name of {}", existing_path.display()),
-            )
+            Some(existing_path) => Err(Failure::already_exists(format_args!(
+                "{name} is already the name of {}",
+                existing_path.display()
+            ))
             .hint(advice!(
                 "choose another name, or run {} first",
                 ShellCommand::dfs("cluster forget").operand(name.to_string())
@@ -142,14 +141,13 @@ impl ClusterNames {
         } else {
             Err(io::Error::other("it is not a link"))
         };
-        result.map(|()| path).map_err(|cause| Failure::local_file("remove", &entry, &cause))
+        result.map(|()| path).map_err(Failure::cannot("remove", &entry))
     }
 
     /// Returns the failure for a name that no cluster has.
     pub fn unknown(&self, name: &ClusterName) -> Failure {
         let known_names: Vec<String> = self.all().into_iter().map(|(name, _)| name.0).collect();
-        let failure =
-            Failure::new(FailureKind::NotFound, format_args!("no cluster is named {name}"));
+        let failure = Failure::not_found(format_args!("no cluster is named {name}"));
 
         if known_names.is_empty() {
             let add = ShellCommand::dfs("cluster add").operand(name.to_string()).operand("PATH");
@@ -166,6 +164,7 @@ impl ClusterNames {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failure::FailureKind;
 
     #[test]
     fn a_name_cannot_be_taken_for_a_path_or_an_option() {

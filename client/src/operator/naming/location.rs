@@ -4,7 +4,7 @@
 //! As in scp and rclone, the local file `a:b` must be written `./a:b`. This keeps a mistyped
 //! cluster name from becoming a local directory.
 
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use crate::operator::naming::cluster_name::CURRENT_CLUSTER;
 use crate::operator::naming::remote_path::{RemotePath, S3_SCHEME, split_cluster};
 use dfs_core::types::name::NameBytes;
@@ -28,7 +28,7 @@ impl Location {
         // Treat every well-formed `NAME:` prefix as a cluster. An argument without one is local.
         let Some((cluster, _)) = split_cluster(text.as_bytes(), |_| true) else {
             if text.is_empty() {
-                return Err(Failure::new(FailureKind::Usage, "a path must not be empty"));
+                return Err(Failure::usage("a path must not be empty"));
             }
             return Ok(Location::Local(text.into()));
         };

@@ -106,10 +106,7 @@ impl RemotePath {
     pub fn from_argument(text: &OsStr) -> Result<RemotePath, Failure> {
         RemotePath::parse(text.as_bytes(), |name| name.path().is_ok()).map_err(|error| {
             let text = NameBytes::from(text);
-            Failure::new(
-                FailureKind::Usage,
-                format_args!("{text:?} is not a valid name in the cluster: {error}"),
-            )
+            Failure::usage(format_args!("{text:?} is not a valid name in the cluster: {error}"))
         })
     }
 
@@ -166,7 +163,7 @@ impl RemotePath {
 
     fn ambiguity(&self) -> Failure {
         let message = format!("/{self} could be a path on this machine or in the cluster");
-        Failure::new(FailureKind::Usage, message).hint(advice!(
+        Failure::usage(message).hint(advice!(
             "if you mean the cluster, leave out the leading slash: {:#}",
             self.add_to(ShellCommand::default())
         ))
@@ -189,11 +186,9 @@ impl RemotePath {
                 "cluster list",
                 ShellCommand::default().operand(spelling)
             );
-            return Err(Failure::new(
-                FailureKind::NotFound,
-                format_args!("no cluster is named {cluster}"),
-            )
-            .hint(hint));
+            return Err(
+                Failure::not_found(format_args!("no cluster is named {cluster}")).hint(hint)
+            );
         }
 
         Ok(())
@@ -208,14 +203,9 @@ impl RemotePath {
 
         match client.tree().find(bucket.clone()).await.map_err(Failure::from) {
             Ok(Some(ListEntry::Directory(_))) => Ok(()),
-            Ok(_) => {
-                Err(Failure::new(FailureKind::NotFound, format_args!("no such bucket: {bucket}"))
-                    .hint(advice!(
-                        "see {}, or create it with {}",
-                        "s3 bucket list",
-                        "s3 bucket create"
-                    )))
-            }
+            Ok(_) => Err(Failure::not_found(format_args!("no such bucket: {bucket}")).hint(
+                advice!("see {}, or create it with {}", "s3 bucket list", "s3 bucket create"),
+            )),
             // Let the write report which permission is missing.
             Err(failure) if failure.kind == FailureKind::Denied => Ok(()),
             Err(failure) => Err(failure),
@@ -258,11 +248,8 @@ impl RemotePath {
     /// Returns the file or directory name, or a usage error if the path is the root.
     pub fn below_root(&self) -> Result<&FileName, Failure> {
         self.name.as_ref().ok_or_else(|| {
-            Failure::new(
-                FailureKind::Usage,
-                "this command does not accept the root directory or an empty name",
-            )
-            .hint(advice!("specify a file or directory; {} shows them", "ls"))
+            Failure::usage("this command does not accept the root directory or an empty name")
+                .hint(advice!("specify a file or directory; {} shows them", "ls"))
         })
     }
 
@@ -296,9 +283,8 @@ impl RemotePath {
     /// Returns the full name of the entry `base` in this directory.
     pub fn join(&self, base: &[u8]) -> Result<FileName, Failure> {
         let name = NameBytes::concat(&[&self.prefix()[..], base]);
-        FileName::new(&name).map_err(|error| {
-            Failure::new(FailureKind::Usage, format_args!("{name:?} is not a valid name: {error}"))
-        })
+        FileName::new(&name)
+            .map_err(|error| Failure::usage(format_args!("{name:?} is not a valid name: {error}")))
     }
 
     /// Returns the path's possible meanings: first as a file, then as a directory.
@@ -329,7 +315,7 @@ impl RemotePath {
     /// Returns the "no such file or directory" failure for this path.
     pub fn not_found(&self) -> Failure {
         let kind = if self.has_slash { "directory" } else { "file or directory" };
-        Failure::new(FailureKind::NotFound, format_args!("no such {kind}: {self}"))
+        Failure::not_found(format_args!("no such {kind}: {self}"))
             .hint(where_to_look(&self.prefix()))
     }
 
@@ -353,11 +339,10 @@ impl RemotePath {
 
         // There is no such file. Give a better message if the path is a directory.
         match self.select(client).await {
-            Ok(Selection::Prefix(_)) => Err(Failure::new(
-                FailureKind::NotFound,
-                format_args!("{self} is a directory, not a file"),
-            )
-            .hint(hint)),
+            Ok(Selection::Prefix(_)) => {
+                Err(Failure::not_found(format_args!("{self} is a directory, not a file"))
+                    .hint(hint))
+            }
             _ => Err(failure),
         }
     }

@@ -7,7 +7,7 @@ use crate::files::client::Client;
 use crate::files::error::ClientError;
 use crate::files::object::bucket::BucketDirectory;
 use crate::operator::audience::describe_public_grant;
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use dfs_core::advice;
 use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{
@@ -38,19 +38,16 @@ pub async fn remove_bucket(
     let name = &bucket.name;
     let keeps_files = directory == BucketDirectory::Keep;
     if keeps_files && bucket.versioning != Versioning::Off {
-        return Err(Failure::new(
-            FailureKind::Refused,
-            format_args!("{name} has had versioning enabled, so it cannot keep its files"),
-        )
+        return Err(Failure::refused(format_args!(
+            "{name} has had versioning enabled, so it cannot keep its files"
+        ))
         .hint(advice!("copy them with {}, and delete all versions with an S3 client", "cp -r")));
     }
 
     if let Err(error) = client.buckets().remove(bucket.directory, directory).await {
         // If the bucket is not empty, tell the user what it still contains.
         let explanation = client.buckets().explain_not_empty(bucket.directory, &error).await;
-        return Err(
-            explanation.map_or(error.into(), |text| Failure::new(FailureKind::Refused, text))
-        );
+        return Err(explanation.map_or(error.into(), Failure::refused));
     }
 
     Ok(format!(
@@ -75,7 +72,7 @@ pub fn plan_publication(access: &EffectiveAccess) -> Result<Publication<'_>, Fai
     if access.exposure.is_none() {
         let message =
             "the metadata leader runs an older release, which would also publish old versions";
-        return Err(Failure::new(FailureKind::Refused, message).hint("upgrade the metadata nodes"));
+        return Err(Failure::refused(message).hint("upgrade the metadata nodes"));
     }
 
     let mut plan = Publication::default();
@@ -96,11 +93,8 @@ pub fn plan_publication(access: &EffectiveAccess) -> Result<Publication<'_>, Fai
         }
         if grant.directory == InodeId::ROOT {
             let cause = describe_public_grant(effective, grant.rights);
-            return Err(Failure::new(
-                FailureKind::Refused,
-                format_args!("{cause}, which includes this bucket"),
-            )
-            .hint("an administrator can withdraw that grant"));
+            return Err(Failure::refused(format_args!("{cause}, which includes this bucket"))
+                .hint("an administrator can withdraw that grant"));
         }
 
         plan.excessive.push(effective);

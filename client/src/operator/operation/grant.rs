@@ -3,7 +3,7 @@
 use super::ChangeResult;
 use crate::files::client::Client;
 use crate::files::error::ClientError;
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use crate::operator::naming::remote_path::RemotePath;
 use dfs_core::advice;
 use dfs_core::model::refusal::Refusal;
@@ -78,14 +78,12 @@ pub async fn revoke(
 
     // Fail if there was no grant, so that a mistyped name does not look like a success.
     if before.is_empty() {
-        return Err(Failure::new(
-            FailureKind::NotFound,
-            format_args!("{principal} has no grant on {path}"),
-        )
-        .hint(advice!(
-            "{} shows where each right comes from",
-            path.add_to(ShellCommand::dfs("grants"))
-        )));
+        return Err(Failure::not_found(format_args!("{principal} has no grant on {path}")).hint(
+            advice!(
+                "{} shows where each right comes from",
+                path.add_to(ShellCommand::dfs("grants"))
+            ),
+        ));
     }
 
     let mut lines = vec![if after.is_empty() {
@@ -140,15 +138,14 @@ fn are_nested(first: &[u8], second: &[u8]) -> bool {
 /// Converts an error of `grant` or `revoke` into a failure with a hint for the user.
 fn explain(error: ClientError, path: &RemotePath) -> Failure {
     match error {
-        ClientError::NotFound { .. } => {
-            Failure::new(FailureKind::NotFound, format_args!("no such directory: {path}"))
-                .hint(advice!("see {} for existing names, or create it with {}", "ls", "mkdir"))
+        ClientError::NotFound { .. } => Failure::not_found(format_args!(
+            "no such directory: {path}"
+        ))
+        .hint(advice!("see {} for existing names, or create it with {}", "ls", "mkdir")),
+        ClientError::Refused(Refusal::NotDirectory) => {
+            Failure::refused(format_args!("{path} is a file, and only directories have grants"))
+                .hint("specify its directory, or move it to a directory of its own")
         }
-        ClientError::Refused(Refusal::NotDirectory) => Failure::new(
-            FailureKind::Refused,
-            format_args!("{path} is a file, and only directories have grants"),
-        )
-        .hint("specify its directory, or move it to a directory of its own"),
         other => other.into(),
     }
 }

@@ -3,7 +3,7 @@
 use crate::admin::mirror::Mirrors;
 use crate::files::client::Client;
 use crate::files::error::ClientError;
-use crate::operator::failure::{Failure, FailureKind, check_finished, of_crossing};
+use crate::operator::failure::{Failure, check_finished, of_crossing};
 use dfs_core::advice;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::FileName;
@@ -64,26 +64,24 @@ pub async fn moved_sources(client: &Client, directories: &[FileName]) -> Vec<Str
 fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
     match error {
         ClientError::NotFound { .. } => {
-            Failure::new(FailureKind::NotFound, format_args!("no such file or directory: {from}"))
+            Failure::not_found(format_args!("no such file or directory: {from}"))
         }
         ClientError::NameExists { .. } => {
-            Failure::new(FailureKind::AlreadyExists, format_args!("{to} already exists"))
+            Failure::already_exists(format_args!("{to} already exists"))
                 .hint("choose another name, or delete or move that file first")
         }
         ClientError::Refused(Refusal::NameConflict) => {
             let message = format!("cannot move {from} to {to}: the new name is under a file");
-            Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
+            Failure::already_exists(message).hint("choose another name")
         }
-        ClientError::Refused(refusal @ Refusal::MoveIntoItself) => Failure::new(
-            FailureKind::Refused,
-            format_args!("cannot move {from} to {to}: {refusal}"),
-        )
-        .hint(format_args!("choose a name outside {from}")),
-        ClientError::Refused(refusal @ (Refusal::NameTooLong | Refusal::TooDeep)) => Failure::new(
-            FailureKind::Refused,
-            format_args!("cannot move {from} to {to}: {refusal}"),
-        )
-        .hint("choose a shorter name"),
+        ClientError::Refused(refusal @ Refusal::MoveIntoItself) => {
+            Failure::refused(format_args!("cannot move {from} to {to}: {refusal}"))
+                .hint(format_args!("choose a name outside {from}"))
+        }
+        ClientError::Refused(refusal @ (Refusal::NameTooLong | Refusal::TooDeep)) => {
+            Failure::refused(format_args!("cannot move {from} to {to}: {refusal}"))
+                .hint("choose a shorter name")
+        }
         other => other.into(),
     }
 }
@@ -91,6 +89,7 @@ fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failure::FailureKind;
 
     #[test]
     fn every_refusal_of_a_move_says_what_is_wrong_and_what_to_do() {

@@ -4,7 +4,7 @@ use super::PlannedChange;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use crate::operator::naming::remote_path::RemotePath;
 use crate::operator::volume::check_quota_change;
 use dfs_core::advice;
@@ -87,7 +87,7 @@ pub fn explain(error: ClientError, path: &RemotePath) -> Failure {
             path.not_found().hint(advice!("{} creates a directory", "mkdir"))
         }
         ClientError::Refused(Refusal::NotDirectory) => {
-            Failure::new(FailureKind::Refused, format_args!("{path} is a file"))
+            Failure::refused(format_args!("{path} is a file"))
                 .hint("only a directory can have a quota")
         }
         error => error.into(),

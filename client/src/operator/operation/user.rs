@@ -4,7 +4,7 @@ use super::{ChangeResult, PlannedChange, descent};
 use crate::admin::cluster::PreparedDescent;
 use crate::files::client::Client;
 use crate::files::error::ClientError;
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use crate::operator::home::{check_default_home, home_sharers};
 use crate::operator::report::UserSettingsReport;
 use dfs_core::advice;
@@ -188,11 +188,8 @@ pub fn check_were_members(
     removed_users: &[String],
 ) -> Result<(), Failure> {
     match users.iter().find(|user| !removed_users.contains(user)) {
-        Some(user) => Err(Failure::new(
-            FailureKind::NotFound,
-            format_args!("{user} was not a member of {group}"),
-        )
-        .hint(advice!("see {}", "groups list"))),
+        Some(user) => Err(Failure::not_found(format_args!("{user} was not a member of {group}"))
+            .hint(advice!("see {}", "groups list"))),
         None => Ok(()),
     }
 }

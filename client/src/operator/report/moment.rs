@@ -1,7 +1,7 @@
 //! Formats and parses times and durations. Times are in UTC.
 
 use crate::files::client::Client;
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use crate::operator::report::{format_utc, parse_utc};
 use dfs_core::advice;
 use dfs_core::types::shell_command::ShellCommand;
@@ -79,15 +79,15 @@ impl Moment {
                 Ok(WallTime(now.0.saturating_sub(whole_milliseconds(age))))
             }
             Moment::At(time) if time <= now => Ok(time),
-            Moment::At(time) => Err(Failure::new(
-                FailureKind::Usage,
-                format_args!("{} UTC is in the future", utc(time)),
-            )
-            .hint(advice!(
-                "specify {:#} in UTC, where the time is now {}",
-                ShellCommand::new(option),
-                utc(now)
-            ))),
+            Moment::At(time) => {
+                Err(Failure::usage(format_args!("{} UTC is in the future", utc(time))).hint(
+                    advice!(
+                        "specify {:#} in UTC, where the time is now {}",
+                        ShellCommand::new(option),
+                        utc(now)
+                    ),
+                ))
+            }
         }
     }
 }

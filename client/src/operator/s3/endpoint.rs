@@ -1,11 +1,12 @@
 //! The URL of an S3 gateway.
 
-use std::fmt;
+use derive_more::Display;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
 /// The scheme, host and port of a gateway.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Display)]
+#[display("{}://{}", self.scheme, self.authority)]
 pub struct Endpoint {
     scheme: &'static str,
     authority: String,
@@ -66,12 +67,6 @@ impl FromStr for Endpoint {
             return Err(InvalidEndpoint);
         }
         Ok(Endpoint { scheme, authority: authority.to_owned() })
-    }
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", self.scheme, self.authority)
     }
 }
 

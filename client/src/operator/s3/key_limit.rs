@@ -1,7 +1,7 @@
 //! Turns what a user types into the limits of a new access key.
 
 use crate::files::client::Client;
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use crate::operator::report::moment::parse_span;
 use dfs_core::advice;
 use dfs_core::limit::KEY_LIFETIME_MAX;
@@ -56,10 +56,10 @@ impl Client {
             if let Ok(name) = FileName::new(path.as_str())
                 && let Ok(Some(ListEntry::Directory(_))) = self.tree().find(name).await
             {
-                return Err(Failure::new(
-                    FailureKind::Usage,
-                    format_args!("{} is a directory", NameBytes::from(path)),
-                )
+                return Err(Failure::usage(format_args!(
+                    "{} is a directory",
+                    NameBytes::from(path)
+                ))
                 .hint(advice!(
                     "write {:#} to include everything in it",
                     ShellCommand::default().operand(format!("{path}/"))

@@ -30,7 +30,7 @@ impl MetadataCheck {
                 "get --salvage",
                 "abandon"
             );
-            return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
+            return Err(Failure::integrity(message).hint(hint));
         }
 
         if let Some(inodes) = wrong_usage
@@ -41,7 +41,7 @@ impl MetadataCheck {
                 format!("the usage of {directories} is wrong, starting with inode {first}");
             let hint = "this is a bug, so please report it; files are not affected, but `du` and \
                         quotas are";
-            return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
+            return Err(Failure::integrity(message).hint(hint));
         }
 
         if totals.under_replicated > 0 {

@@ -2,7 +2,7 @@
 
 use crate::admin::selection::Selection;
 use crate::files::change::removal::Removal;
-use crate::operator::failure::{Failure, FailureKind, check_complete};
+use crate::operator::failure::{Failure, check_complete};
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::unit::{ByteCount, count};
 
@@ -45,10 +45,7 @@ impl Removal {
 
         check_complete(&text, "deleted", failed, first_error, stopped)?;
         if files + directories + gone == 0 {
-            return Err(Failure::new(
-                FailureKind::NotFound,
-                format_args!("no name begins with {prefix:?}"),
-            ));
+            return Err(Failure::not_found(format_args!("no name begins with {prefix:?}")));
         }
         Ok(text)
     }
@@ -68,6 +65,7 @@ impl Removal {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failure::FailureKind;
     use crate::files::error::ClientError;
 
     #[test]

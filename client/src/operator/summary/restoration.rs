@@ -1,7 +1,7 @@
 //! The messages for the result of a restoration.
 
 use crate::admin::trash::Restoration;
-use crate::operator::failure::{Failure, FailureKind, check_complete};
+use crate::operator::failure::{Failure, check_complete};
 use crate::operator::report::moment::span;
 use dfs_core::advice;
 use dfs_core::types::advice::Advice;
@@ -114,11 +114,11 @@ impl Restoration {
 
         // Nothing was restored, so explain why.
         if blocked > 0 {
-            return Err(Failure::new(FailureKind::AlreadyExists, text)
+            return Err(Failure::already_exists(text)
                 .hint(advice!("restore individual files under other names with {:#}", "--to")));
         }
         if newer + changed > 0 {
-            return Err(Failure::new(FailureKind::NotFound, text)
+            return Err(Failure::not_found(text)
                 .hint(advice!("{} shows what can be restored", "list --deleted")));
         }
 
@@ -127,10 +127,7 @@ impl Restoration {
         } else {
             "no file that was deleted in this period"
         };
-        Err(Failure::new(
-            FailureKind::NotFound,
-            format_args!("{subject} has a name that begins with {prefix:?}"),
-        ))
+        Err(Failure::not_found(format_args!("{subject} has a name that begins with {prefix:?}")))
     }
 }
 
@@ -138,6 +135,7 @@ impl Restoration {
 mod tests {
     use super::*;
     use crate::admin::trash::EarlierOperation;
+    use crate::failure::FailureKind;
     use crate::files::error::ClientError;
     use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Interprets the result of a verification.
 
 use crate::admin::verification::{AffectedFile, CopyCounts, VerificationReport};
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use crate::operator::report::moment::span;
 use dfs_core::advice;
 use dfs_core::types::unit::{ByteCount, count};
@@ -67,7 +67,7 @@ impl VerificationReport {
                 "get --salvage",
                 "abandon"
             );
-            return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
+            return Err(Failure::integrity(message).hint(hint));
         }
 
         if bad_replicas > 0 {
@@ -75,13 +75,13 @@ impl VerificationReport {
                 format!("{} damaged or missing", count(bad_replicas, "copy is", "copies are"));
             let hint = "the cluster replaces them from intact copies; run the same command again \
                         in a few minutes";
-            return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
+            return Err(Failure::integrity(message).hint(hint));
         }
 
         if unchecked > 0 {
             let message = format!("{} not checked", count(unchecked, "copy was", "copies were"));
             let hint = advice!("see {} for the state of the nodes", "nodes");
-            return Err(Failure::new(FailureKind::Unavailable, message).hint(hint));
+            return Err(Failure::unavailable(message).hint(hint));
         }
 
         Ok(())

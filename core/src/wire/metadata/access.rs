@@ -47,7 +47,7 @@ pub struct UserInfo {
     /// The settings of the user.
     pub settings: super::UserSettings,
     /// The user's home directory, which counts against the user's quota.
-    pub home: Option<crate::types::id::InodeId>,
+    pub home: Option<InodeId>,
     /// The user's binding to an identity provider; absent for a local user.
     pub binding: Option<Box<super::Binding>>,
     /// True if the user has a password for the console.

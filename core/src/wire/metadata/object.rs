@@ -48,11 +48,7 @@ impl LeaderTime {
     pub fn check_recent(self, now: LeaderTime) -> Result<(), Refusal> {
         let age_ms = now.time.0.checked_sub(self.time.0);
         let is_recent = age_ms.is_some_and(|age_ms| age_ms <= AWAITED_CHANGE_AGE_MAX_MS);
-        if self.leadership == now.leadership && is_recent {
-            Ok(())
-        } else {
-            Err(Refusal::Late { now })
-        }
+        (self.leadership == now.leadership && is_recent).ok_or(Refusal::Late { now })
     }
 }
 

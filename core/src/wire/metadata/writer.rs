@@ -3,8 +3,8 @@
 use super::FileTarget;
 use crate::types::id::InodeId;
 use crate::types::name::FileName;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// Reports where a mount's programs are writing, and replaces its previous report.
 ///
@@ -37,9 +37,10 @@ pub struct SourceWriters {
 }
 
 /// Somebody with writes that a source has not committed.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 pub enum SourceWriter {
     /// A mount has files that are open for writing, or not stored.
+    #[display("{user}'s mount {} is writing files", label.escape_debug())]
     Mount {
         /// The mount's user.
         user: String,
@@ -47,21 +48,9 @@ pub enum SourceWriter {
         label: String,
     },
     /// A mount of this user has not returned a delegation, so it may have queued changes.
+    #[display("one of {_0}'s mounts may have queued changes")]
     Queue(String),
     /// A command, a mount or an S3 client has an open upload to this name.
+    #[display("the upload of {_0} is not finished")]
     Upload(FileName),
-}
-
-impl fmt::Display for SourceWriter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SourceWriter::Mount { user, label } => {
-                write!(f, "{user}'s mount {} is writing files", label.escape_debug())
-            }
-            SourceWriter::Queue(user) => {
-                write!(f, "one of {user}'s mounts may have queued changes")
-            }
-            SourceWriter::Upload(name) => write!(f, "the upload of {name} is not finished"),
-        }
-    }
 }

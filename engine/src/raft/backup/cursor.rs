@@ -171,7 +171,7 @@ impl BackupCursor {
     pub(super) fn check_last_frame(&self, file: &SnapshotFile) -> io::Result<()> {
         let Frame { payload, end, .. } = file.frame_at(self.last_frame_offset)?;
         let is_same = end == self.offset && crc32c(&payload) == self.last_frame_checksum;
-        if is_same { Ok(()) } else { Err(CodecError::Damaged.into()) }
+        is_same.ok_or(CodecError::Damaged.into())
     }
 
     /// Decodes a frame's log entries, which must follow the earlier ones without a gap.

@@ -82,7 +82,7 @@ impl Increment {
         }
 
         if self.next_index < self.tip.next_index {
-            return if self.next_page.is_some() { Ok(()) } else { Err(LogMismatch) };
+            return self.next_page.is_some().ok_or(LogMismatch);
         }
         if self.overlap_checksum != self.tip.overlap.checksum {
             return Err(LogMismatch);

@@ -433,5 +433,5 @@ fn is_lost(error: &io::Error) -> bool {
 
 /// Ignores the error that a file does not exist.
 fn unless_missing(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| if is_missing(&error) { Ok(()) } else { Err(error) })
+    result.or_else(|error| is_missing(&error).ok_or(error))
 }

@@ -125,7 +125,7 @@ impl RaftHandle {
 
         // Fail if the term has ended meanwhile. The next one may have no table yet.
         leases.inspect(|_| ())?;
-        if conflicts.is_empty() { Ok(()) } else { Err(Refusal::Delegated(conflicts)) }
+        conflicts.is_empty().ok_or(Refusal::Delegated(conflicts))
     }
 
     /// Recalls the delegations that have refused a write, and waits until it can be repeated.

@@ -23,7 +23,7 @@ use super::index::{Index, Run};
 use super::record::{LogHead, Record, records};
 use super::segments::{DIRECTORY, HEAD_BYTES, Segment, Segments, apply, fill_with_zeros, path};
 use super::{LogOpenError, decode_entry};
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, if_exists};
 use crate::raft::codec::LogIdForm;
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -174,11 +174,8 @@ impl ReadLog {
 
     /// Like [`ReadLog::salvage`], but skips segments with entries up to `applied` where possible.
     fn replay(disk: &dyn Disk, applied: Option<LogIdForm>) -> Result<SalvagedLog, LogOpenError> {
-        let names = match disk.list(DIRECTORY) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(SalvagedLog { log: None, problem: None });
-            }
-            names => names?,
+        let Some(names) = if_exists(disk.list(DIRECTORY))? else {
+            return Ok(SalvagedLog { log: None, problem: None });
         };
         let applied = applied.filter(|_| !names.iter().any(|name| name == READ_FAILED));
 

@@ -15,7 +15,7 @@ use super::group::{self, GroupHeader};
 use super::index::Index;
 use super::record::{LogHead, Record};
 use crate::disk::buffer::DIRECT_BYTES_MIN;
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, if_exists};
 use crate::raft::codec::{CodecError, LogIdForm};
 use crate::raft::{self, open_directory};
 use dfs_core::types::id::NodeId;
@@ -201,10 +201,7 @@ impl Segments {
 
         let first_needed = self.index.first_segment().unwrap_or(self.active.number);
         for number in self.oldest..first_needed.min(self.oldest + REMOVALS_MAX) {
-            match self.disk.remove(&path(number)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                result => result?,
-            }
+            if_exists(self.disk.remove(&path(number)))?;
             self.oldest = number + 1;
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! The file that marks a recovery as in progress. A node with this file does not start.
 
 use super::{RecoverRaft, RecoveryError};
-use crate::disk::Disk;
+use crate::disk::{Disk, if_exists};
 use crate::raft::{DIRECTORY, open_directory};
 use std::io::{self, IoSlice};
 
@@ -20,10 +20,7 @@ pub fn is_interrupted(disk: &dyn Disk) -> io::Result<bool> {
 /// Returns the kind of the interrupted recovery ([`OWN`] or [`RESTORE`]), or `None` if there is
 /// none.
 pub(super) fn read_marker(disk: &dyn Disk) -> io::Result<Option<u8>> {
-    let file = match disk.open(MARKER) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        file => file?,
-    };
+    let Some(file) = if_exists(disk.open(MARKER))? else { return Ok(None) };
 
     // An empty marker file counts as `OWN`.
     let mut kind = [OWN];

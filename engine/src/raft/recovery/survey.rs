@@ -58,7 +58,7 @@ pub(super) struct Findings {
 }
 
 pub(super) fn destination(NodeAddress { node, address }: NodeAddress) -> Destination {
-    Destination { address, role: Role::Storage, node: Some(node) }
+    Destination::storage(node, address)
 }
 
 impl RecoverRaft<'_> {

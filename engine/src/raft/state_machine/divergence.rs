@@ -3,7 +3,7 @@
 
 use super::builder::write_snapshot;
 use super::{StateMachine, StateStore};
-use crate::disk::Disk;
+use crate::disk::{Disk, if_exists};
 use crate::raft::DIRECTORY;
 use crate::raft::snapshot::SnapshotFile;
 use std::io;
@@ -16,10 +16,7 @@ const KEPT_PREFIX: &str = "diverged-";
 
 /// Returns true if the data directory marks its state as diverged.
 pub(super) fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
-    match disk.open(MARKER) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        file => file.map(|_| true),
-    }
+    Ok(if_exists(disk.open(MARKER))?.is_some())
 }
 
 impl StateMachine {

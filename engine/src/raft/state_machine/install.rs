@@ -3,7 +3,7 @@
 
 use super::{CurrentSnapshot, Shared, StateMachine, StateStore, codec, divergence, store};
 use crate::directory_level::DirectoryLevel;
-use crate::disk::Disk;
+use crate::disk::{Disk, if_exists};
 use crate::key_value::{KeyValueError, KeyValueStores};
 use crate::raft::codec::CodecError;
 use crate::raft::snapshot::{SnapshotFile, SnapshotWriter};
@@ -282,10 +282,7 @@ fn current_snapshot(disk: &dyn Disk) -> io::Result<Option<CurrentSnapshot>> {
 /// Reads the pointer file: the number of the key-value store with the current state, or 0 if the
 /// file is missing.
 pub(in crate::raft) fn read_pointer(disk: &dyn Disk) -> io::Result<u64> {
-    let file = match disk.open(POINTER) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
-        file => file?,
-    };
+    let Some(file) = if_exists(disk.open(POINTER))? else { return Ok(0) };
 
     // The file contains a CRC32C, followed by the encoded number.
     let mut bytes = [0; 64];

@@ -67,7 +67,7 @@ impl StateMachine {
             write(&*state.store, vec![(SECRET_KEY.to_vec(), None)])?;
             for pairs in state.store.snapshot().into_pages() {
                 for pair in pairs
-                    .map_err(std::io::Error::other)?
+                    .map_err(io::Error::other)?
                     .iter()
                     .filter(|(key, _)| key[..] < OWN_KEYS[..])
                 {

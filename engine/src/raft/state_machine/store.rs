@@ -9,7 +9,7 @@ use super::{
     APPLIED_KEY, CurrentSnapshot, DIGEST_KEY, LOG_BYTES_KEY, MEMBERSHIP_KEY, RAISED_AT_KEY,
     StateStore, StateSummary, codec, summarise,
 };
-use crate::disk::Disk;
+use crate::disk::{Disk, if_exists};
 use crate::key_value::cached::CachedStore;
 use crate::key_value::{
     self, Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pages, Pair,
@@ -62,10 +62,7 @@ impl StoreFailure {
     /// Removes the marker files of all failures.
     fn remove_markers(disk: &dyn Disk) -> io::Result<()> {
         for failure in [StoreFailure::Damaged, StoreFailure::Unknown] {
-            match disk.remove(failure.path()) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                result => result?,
-            }
+            if_exists(disk.remove(failure.path()))?;
         }
 
         disk.sync_directory(DIRECTORY)

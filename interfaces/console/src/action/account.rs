@@ -7,7 +7,7 @@ use crate::listing::bucket_of;
 use crate::page::command::{command, copyable};
 use crate::page::element::facts;
 use crate::route::Route;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::operation::key;
 use dfs_client::report::moment::{span, utc};
 use dfs_client::s3::{
@@ -60,11 +60,7 @@ pub async fn create_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 }
 
 pub async fn revoke_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
-    let id: AccessKeyId = call
-        .inputs
-        .text("name")
-        .parse()
-        .map_err(|error| Failure::new(FailureKind::Usage, error))?;
+    let id: AccessKeyId = call.inputs.text("name").parse().map_err(Failure::usage)?;
     let (kind, effect) = if id.is_link() {
         ("link", "The link stops working at once.")
     } else {
@@ -97,8 +93,7 @@ pub async fn share(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let is_in_bucket = bucket_of(call.client, Some(&name)).await.is_some();
     let object = str::from_utf8(name.as_bytes()).ok().and_then(|path| object_path(path).ok());
     let Some(object) = object.filter(|_| is_in_bucket) else {
-        let failure =
-            Failure::new(FailureKind::Refused, "only files in a bucket can be shared with a link");
+        let failure = Failure::refused("only files in a bucket can be shared with a link");
         return Err(failure
             .hint("create one under Buckets, and move or upload the file there")
             .into());

@@ -6,7 +6,7 @@ use crate::listing::parent;
 use crate::page::buckets::{describe, files_of};
 use crate::route::Route;
 use dfs_client::audience::{self, Audience};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::operation::bucket::remove_bucket;
 use dfs_client::s3::object_path;
 use dfs_client::{
@@ -21,7 +21,7 @@ use dfs_core::wire::metadata::{
 };
 
 fn usage(error: impl std::fmt::Display) -> Failure {
-    Failure::new(FailureKind::Usage, error)
+    Failure::usage(error)
 }
 
 /// Begins a form about an existing bucket.
@@ -192,7 +192,7 @@ pub async fn remove_rule(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let bucket = begin(call, form, &format!("Remove {id} from")).await?.info;
     let rules = call.client.buckets().show(bucket.directory).await?.settings.lifecycle;
     let rule = rules.iter().find(|rule| rule.id == id);
-    let rule = rule.ok_or_else(|| Failure::new(FailureKind::NotFound, "there is no such rule"))?;
+    let rule = rule.ok_or_else(|| Failure::not_found("there is no such rule"))?;
     form.based_on(SettingDigest::of(rule));
     form.explain(describe(rule));
     let command = lifecycle_command(&bucket.name);

@@ -86,10 +86,7 @@ pub async fn move_into(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let found =
         tree.find(listing::target(destination.as_ref())).await.map_err(|error| to.refuse(error))?;
     if !matches!(found, Some(ListEntry::Directory(_))) {
-        return Err(to.refuse(Failure::new(
-            FailureKind::NotFound,
-            format_args!("no such directory: {}", to.path()),
-        )));
+        return Err(to.refuse(Failure::not_found(format_args!("no such directory: {}", to.path()))));
     }
 
     let (mut moved, mut missing) = (Vec::new(), Vec::new());
@@ -109,7 +106,7 @@ pub async fn move_into(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 
     let skipped = format!("skipped {}, which no longer existed", subject(&missing));
     if moved.is_empty() {
-        return Err(Failure::new(FailureKind::NotFound, skipped).into());
+        return Err(Failure::not_found(skipped).into());
     }
     let destination = listing::prefix(destination.as_ref());
     let mut lines = vec![format!("moved {} to /{destination}", subject(&moved))];
@@ -146,7 +143,7 @@ pub async fn delete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         }
     }
     if deleted.is_empty() {
-        return Err(Failure::new(FailureKind::NotFound, "it no longer exists").into());
+        return Err(Failure::not_found("it no longer exists").into());
     }
     done(format_args!("deleted {}", subject(&deleted)))
 }
@@ -212,9 +209,7 @@ pub async fn undelete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 pub async fn restore_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let path = SnapshotPath::parse(&call.inputs.required_name()?);
     let Some((original, path)) = path.and_then(|path| Some((path.original()?, path))) else {
-        return Err(
-            Failure::new(FailureKind::Usage, "select a file or a folder in a snapshot").into()
-        );
+        return Err(Failure::usage("select a file or a folder in a snapshot").into());
     };
     let SnapshotPath { directory, snapshot, part } = path;
 

@@ -6,7 +6,7 @@ use crate::form::{Consent, Form, FormError, Options, Outcome};
 use crate::page::command::copyable;
 use crate::page::element::{self, facts};
 use crate::route::Route;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::input::{byte_limit, principal_name};
 use dfs_client::left_behind::{self, Departure};
 use dfs_client::operation::user::{self, NewHome, UserEdit};
@@ -19,8 +19,7 @@ const QUOTA_HINT: &str = "For the home folder and all buckets, such as 100GiB, o
 
 /// Begins a form about a user, and returns the user's name.
 fn begin(call: Call<'_>, form: &mut Form<'_>, title: &str) -> Result<String, FormError> {
-    let name = principal_name(call.inputs.text("name"))
-        .map_err(|error| Failure::new(FailureKind::Usage, error))?;
+    let name = principal_name(call.inputs.text("name")).map_err(Failure::usage)?;
     form.begin(format_args!("{title} {name}"), Route::User(name.clone()));
     Ok(name)
 }
@@ -164,7 +163,7 @@ pub async fn remove(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         return Ok(Outcome::ShowForm);
     }
 
-    typed.parse(|text| if text == name { Ok(()) } else { Err("this is not the user's name") })?;
+    typed.parse(|text| (text == name).ok_or("this is not the user's name"))?;
     let descendants =
         call.client.admin().prepare_descent(Ancestor::User(name.clone()), None).await?;
     let mut lines = user::remove(call.client, &name, descendants).await?;
@@ -209,12 +208,7 @@ pub async fn leave_group(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 }
 
 pub async fn end_session(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
-    let id = call
-        .inputs
-        .text("name")
-        .parse()
-        .map(SessionId)
-        .map_err(|error| Failure::new(FailureKind::Usage, error))?;
+    let id = call.inputs.text("name").parse().map(SessionId).map_err(Failure::usage)?;
     form.begin(format_args!("End session {id}?"), Route::Clients);
     form.explain("The mount loses its locks, and its programs get I/O errors.");
     let command = ShellCommand::dfs("locks").option("--end", id.to_string());

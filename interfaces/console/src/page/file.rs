@@ -215,7 +215,7 @@ fn explanation(context: Context<'_>, chunk: &ChunkExplanation) -> Html {
             @let info = context.observation.storage_node(*node);
             tr {
                 th scope="row" { (node_link(NodeName::storage(*node))) }
-                td.optional { @if let Some(info) = info { (dfs_client::report::words::place(info)) } }
+                td.optional { @if let Some(info) = info { (words::place(info)) } }
                 td { @if let Some(info) = info { (storage_badge(info)) } }
                 td.wide { (capitalised(words::verdict_text(*verdict))) }
             }

@@ -4,12 +4,12 @@ use crate::growth::Growth;
 use crate::history::TrafficHistory;
 use crate::listing::{FileView, Listing, Preview};
 use crate::observation::LeaderReport;
+use crate::sample::{
+    RaftRole, directory_info, file_info, metadata_node, no_report, report, storage_node, summary,
+};
 use crate::usage_map::UsageMap;
 use dfs_client::ClusterNodes;
 use dfs_client::diagnosis::Diagnosis;
-use dfs_client::sample::{
-    RaftRole, directory_info, file_info, metadata_node, no_report, report, storage_node, summary,
-};
 use dfs_core::model::{DiskDescription, DiskFault, HostDisk};
 use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::placement::location::Location;

@@ -196,7 +196,7 @@ fn check_encoding(declaration: &BytesDecl<'_>, source: &str) -> S3Result<()> {
         return Ok(());
     };
     let is_utf8 = ["utf-8", "utf8"].iter().any(|name| encoding.eq_ignore_ascii_case(name));
-    if is_utf8 || source.is_ascii() { Ok(()) } else { Err(malformed("its encoding is not UTF-8")) }
+    (is_utf8 || source.is_ascii()).ok_or_else(|| malformed("its encoding is not UTF-8"))
 }
 
 /// Returns a `MalformedXML` error.

@@ -147,9 +147,9 @@ impl EncryptedFile {
         let mut offset = 0;
         for &Block { length, seal } in blocks {
             let opener = Opener::new(&self.key, Purpose::TemporaryFile, seal.salt);
-            if !opener.open(seal.number, seal.tag, &[], &mut bytes[offset..offset + length]) {
-                return Err(io::ErrorKind::InvalidData.into());
-            }
+            opener
+                .open(seal.number, seal.tag, &[], &mut bytes[offset..offset + length])
+                .ok_or(io::ErrorKind::InvalidData)?;
             offset += length;
         }
         Ok(bytes.into())

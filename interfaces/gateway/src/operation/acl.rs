@@ -5,7 +5,7 @@
 mod grant;
 mod object;
 
-pub(super) use grant::{AclHeaders, AclKind, owner};
+pub(super) use grant::{AclHeaders, AclKind, acl_headers, owner};
 pub(super) use object::{check_object_acl, get_object_acl, put_object_acl};
 
 use crate::context::Context;
@@ -32,14 +32,7 @@ pub(super) async fn put_bucket_acl(
 ) -> S3Result<S3Response<dto::PutBucketAclOutput>> {
     let context = Context::of(&request)?;
     let input = &request.input;
-    let headers = AclHeaders {
-        canned: input.acl.as_ref().map(|acl| acl.as_str()),
-        full_control: input.grant_full_control.as_deref(),
-        read: input.grant_read.as_deref(),
-        read_acp: input.grant_read_acp.as_deref(),
-        write: input.grant_write.as_deref(),
-        write_acp: input.grant_write_acp.as_deref(),
-    };
+    let headers = acl_headers!(input);
 
     let details = context.bucket_details(&input.bucket).await?;
     let acl = match acl_in_body(headers, input.access_control_policy.as_ref())? {

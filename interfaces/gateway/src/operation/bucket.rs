@@ -1,6 +1,6 @@
 //! Creates, lists and deletes buckets, and serves their versioning and their tags.
 
-use super::acl::{AclHeaders, AclKind, owner};
+use super::acl::{AclHeaders, AclKind, acl_headers, owner};
 use super::public_access;
 use crate::context::Context;
 use crate::error;
@@ -37,14 +37,7 @@ pub(super) async fn create_bucket(
     let name = input.bucket.parse().map_err(|cause| s3_error!(InvalidBucketName, "{cause}"))?;
     check_location(input, context.region())?;
 
-    let headers = AclHeaders {
-        canned: input.acl.as_ref().map(|acl| acl.as_str()),
-        full_control: input.grant_full_control.as_deref(),
-        read: input.grant_read.as_deref(),
-        read_acp: input.grant_read_acp.as_deref(),
-        write: input.grant_write.as_deref(),
-        write_acp: input.grant_write_acp.as_deref(),
-    };
+    let headers = acl_headers!(input);
     let has_locking = input.object_lock_enabled_for_bucket == Some(true);
     let create = CreateBucket {
         name,

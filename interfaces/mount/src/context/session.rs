@@ -49,7 +49,7 @@ impl MountSession {
 
     /// Fails with `EIO` if a call depends on the locks of a session that has ended.
     pub fn check(&self, session: Option<SessionId>) -> Result<(), Errno> {
-        if session.is_none() || session == self.id() { Ok(()) } else { Err(Errno::IO) }
+        (session.is_none() || session == self.id()).ok_or(Errno::IO)
     }
 
     /// Records an I/O error under the locks of `session`, so that they are not restored if it

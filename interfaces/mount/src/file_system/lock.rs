@@ -38,7 +38,7 @@ impl FileSystem {
         // A file in a snapshot is immutable. Refuse exclusive locks, so that shared locks always
         // succeed and need no tracking.
         if let Err(refusal) = file.inode.check_mutable() {
-            return if mode == LockMode::Shared { Ok(()) } else { Err(refusal) };
+            return (mode == LockMode::Shared).ok_or(refusal);
         }
 
         // Release a shared `flock` before upgrading it, as Linux does. Otherwise two programs that

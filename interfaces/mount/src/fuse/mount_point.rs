@@ -28,9 +28,7 @@ pub(crate) fn describe_tasks(request_panics: u64, tasks: &[ActorInfo]) -> String
 pub(crate) fn prepare(path: &Path) -> Result<PathBuf, MountError> {
     while let Some(mount) = MountPoint::find(path) {
         let is_dead = matches!(mount.status(), Ok(None));
-        if !is_dead {
-            return Err(MountError::AlreadyMounted);
-        }
+        is_dead.ok_or(MountError::AlreadyMounted)?;
         mount.unmount(Unmount::Lazy).map_err(MountError::MountPoint)?;
     }
 

@@ -61,9 +61,7 @@ impl Editor<'_> {
         if self.lifecycle.is_draft() {
             return Ok(());
         }
-        if !truncates {
-            return Err(Errno::PERM);
-        }
+        truncates.ok_or(Errno::PERM)?;
         if is_locked {
             // Refuse to replace a locked file, because its locks would stay with the old version.
             return Err(Errno::BUSY);

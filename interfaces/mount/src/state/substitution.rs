@@ -66,7 +66,7 @@ impl Shown<'_> {
     pub fn check_user(&self, user: u32, default_owner: FileOwner) -> Result<(), Errno> {
         let is_checked = self.substitution.difference == Difference::Nothing
             || self.permissions(default_owner).is_controlled_by(user);
-        if is_checked { Ok(()) } else { Err(Errno::STALE) }
+        is_checked.ok_or(Errno::STALE)
     }
 
     /// Returns the version that a draft's programs opened, or published last.

@@ -5,34 +5,11 @@ use super::{Requester, Writing};
 use crate::entry_name::EntryName;
 use crate::error::{errno, stale_errno};
 use crate::inode::{Inode, WriteLock};
-use dfs_client::{ClientError, FileChange, FileInfo, FilePath, StagedUpload, Tree};
+use dfs_client::{ClientError, FileInfo, FilePath, Tree};
 use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, FileAttributes};
 use libc::{O_ACCMODE, O_RDONLY, O_TRUNC};
 use rustix::io::Errno;
 use tokio::time::Instant;
-
-/// The commit of an empty file that holds a name for a draft.
-struct Placeholder(Commit<()>);
-
-impl FileChange for Placeholder {
-    type Error = ClientError;
-
-    fn error(error: ClientError) -> ClientError {
-        error
-    }
-
-    async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
-        Ok(self.0.clone())
-    }
-
-    async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
-        Ok(StagedUpload::default())
-    }
-
-    fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
-        Err(cause)
-    }
-}
 
 impl Writing {
     /// Takes a free name in a versioned bucket for an exclusive create, or fails with `EEXIST`.
@@ -45,11 +22,11 @@ impl Writing {
         requester: Requester,
     ) -> Result<FileInfo, Errno> {
         let target = CommitTarget::Path(path.clone(), attributes.into());
-        let commit = Commit { is_unfinished: true, ..Commit::whole(target, Expect::Absent, 0) };
+        let mut commit = Commit { is_unfinished: true, ..Commit::whole(target, Expect::Absent, 0) };
         let writer = self.context.client.writer();
         let writer = writer.in_session(requester.session).in_subqueue(requester.subqueue);
 
-        match Box::pin(writer.write(&mut Placeholder(commit))).await.map_err(errno) {
+        match Box::pin(writer.write(&mut commit)).await.map_err(errno) {
             Ok(committed) => Ok(committed.file),
             // Another machine has given the name to a directory.
             Err(Errno::NOTDIR) => Err(Errno::EXIST),

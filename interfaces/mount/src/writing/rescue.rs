@@ -98,9 +98,10 @@ impl RescuedFile {
     }
 
     fn save(&self, root: &Path) -> io::Result<()> {
-        if !self.path.components().all(|component| matches!(component, Component::Normal(_))) {
-            return Err(io::ErrorKind::InvalidInput.into());
-        }
+        self.path
+            .components()
+            .all(|component| matches!(component, Component::Normal(_)))
+            .ok_or(io::ErrorKind::InvalidInput)?;
 
         let path = root.join(&self.path);
         fs::create_dir_all(path.parent().unwrap_or(root))?;

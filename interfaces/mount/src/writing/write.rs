@@ -321,5 +321,5 @@ impl Writing {
 
 /// Fails with `EFBIG` if a file would become too large.
 pub fn check_size(size: u64) -> Result<(), Errno> {
-    if size <= EDITED_FILE_BYTES_MAX { Ok(()) } else { Err(Errno::FBIG) }
+    (size <= EDITED_FILE_BYTES_MAX).ok_or(Errno::FBIG)
 }

@@ -164,7 +164,7 @@ impl Balancer {
 
         let is_settled = chunk.in_service(view.nodes).count() == usize::from(replication)
             && leases.of_chunk(chunk.chunk, chunk.epoch).next().is_none();
-        if is_settled { Ok(()) } else { Err(WaitReason::UnderWay) }
+        is_settled.ok_or(WaitReason::UnderWay)
     }
 
     /// Orders the copy for a move, records the move, and charges both nodes' bandwidth budgets.

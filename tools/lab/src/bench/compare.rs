@@ -3,7 +3,7 @@
 use super::report::{median, median_and_spread};
 use crate::table::{LayOut, Table};
 use dfs_client::advice;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_transport::small_file;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -28,8 +28,7 @@ impl Runs {
     /// Reads a file with the concatenated output of one or more runs of `bench --json`.
     pub fn read(path: &Path) -> Result<Runs, Failure> {
         let usage_error = |cause: &dyn std::fmt::Display| {
-            let failure =
-                Failure::new(FailureKind::Usage, format_args!("{}: {cause}", path.display()));
+            let failure = Failure::usage(format_args!("{}: {cause}", path.display()));
             failure.hint(advice!("specify two files written by {}", "bench --json"))
         };
 
@@ -149,10 +148,7 @@ impl Comparison {
         let rows: Vec<Row> =
             first.names().into_iter().filter(|name| second_names.contains(name)).map(row).collect();
         if rows.is_empty() {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                "the two results have no operation in common",
-            ));
+            return Err(Failure::usage("the two results have no operation in common"));
         }
         Ok(Comparison { rows })
     }

@@ -10,7 +10,7 @@ use super::report::{GIB, TaskResult, median};
 use super::work::{Measurement, Task, repeat};
 use crate::table::{LayOut, Table};
 use bytes::Bytes;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_core::types::checksum::{ChunkSums, crc32c};
 use dfs_core::types::id::{NodeId, Role};
@@ -436,5 +436,5 @@ fn cpu_seconds() -> f64 {
 }
 
 fn failed(error: impl std::fmt::Display) -> Failure {
-    Failure::new(FailureKind::Other, error)
+    Failure::other(error)
 }

@@ -12,7 +12,7 @@ mod workspace;
 pub use workload::Workload;
 
 use dfs_client::World;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_machine::Notes;
 use dfs_machine::interrupt::Interrupt;
 use report::{ColdMethod, MountBenchReport, WorkloadReport};
@@ -121,7 +121,7 @@ impl MountBenchmark {
     ) -> Result<Option<ColdMethod>, Failure> {
         let writer_device = runner.wait_for(&roots.writer).await?;
         let reader_device = runner.wait_for(&roots.reader).await.map_err(|failure| {
-            Failure::new(FailureKind::Usage, failure)
+            Failure::usage(failure)
                 .hint("--second-mount must name the same directory in another mount")
         })?;
 

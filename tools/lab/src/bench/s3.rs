@@ -8,7 +8,7 @@ mod work;
 
 use super::work::{SIZE_MAX, delete_all};
 use crate::launcher::{DEV_USER, Launcher};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{BucketDirectory, ClientSettings, World, advice};
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{BucketAcl, BucketName, CreateBucket};
@@ -38,9 +38,7 @@ impl S3Benchmark {
     pub fn check(&self) -> Result<(), Failure> {
         if !(1..=SIZE_MAX).contains(&self.size.0) {
             let message = format!("--size {} is not valid", self.size);
-            return Err(
-                Failure::new(FailureKind::Usage, message).hint("choose a size from 1B to 1GiB")
-            );
+            return Err(Failure::usage(message).hint("choose a size from 1B to 1GiB"));
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use super::Kind;
 use bytes::Bytes;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientError, DownloadRequest, Removal, TransferMemory, UploadRequest};
 use dfs_core::types::name::FileName;
 use dfs_core::types::time::WallTime;
@@ -110,8 +110,7 @@ impl Plan {
         duration: Duration,
         parallel: Option<u16>,
     ) -> Result<Plan, Failure> {
-        let usage_error =
-            |message: String, hint: &str| Err(Failure::new(FailureKind::Usage, message).hint(hint));
+        let usage_error = |message: String, hint: &str| Err(Failure::usage(message).hint(hint));
         if !(1..=SIZE_MAX).contains(&size.0) {
             return usage_error(
                 format!("--size {size} is not valid"),
@@ -362,15 +361,14 @@ pub(super) async fn delete_all(client: &Client, prefix: String) -> Result<(), Fa
     match client.tree().delete_all(prefix, |_, _| {}).await {
         Removal { stopped: Some(error), .. } => Err(error.into()),
         Removal { failed: 0, .. } => Ok(()),
-        Removal { failed, .. } => Err(Failure::new(
-            FailureKind::Other,
-            format_args!("{failed} files could not be deleted"),
-        )),
+        Removal { failed, .. } => {
+            Err(Failure::other(format_args!("{failed} files could not be deleted")))
+        }
     }
 }
 
 fn file_name(name: String) -> Result<FileName, Failure> {
-    FileName::new(name).map_err(|error| Failure::new(FailureKind::Other, error))
+    FileName::new(name).map_err(Failure::other)
 }
 
 /// Repeats an operation until `duration` has passed or it has run `times` times.
@@ -383,8 +381,8 @@ pub async fn repeat(
     duration: Duration,
     operation: impl AsyncFn(u64) -> Result<u64, Failure>,
 ) -> Result<Measurement, Failure> {
-    let latencies = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS)
-        .map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let latencies =
+        Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS).map_err(Failure::other)?;
     let mut measurement = Measurement { bytes: 0, elapsed: Duration::ZERO, latencies };
 
     let start = Instant::now();

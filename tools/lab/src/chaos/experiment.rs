@@ -4,7 +4,7 @@ use super::Fault;
 use super::verdict::FaultResult;
 use super::workload::Workload;
 use crate::launcher::Launcher;
-use dfs_client::failure::{Failure, FailureKind, no_such_node};
+use dfs_client::failure::{Failure, no_such_node};
 use dfs_client::report::moment::span;
 use dfs_client::{Advice, Client, ClientSettings, ShellCommand, Verification, advice};
 use dfs_core::model::{CopyChange, WaitReason};
@@ -165,11 +165,9 @@ impl<'a> Experiments<'a> {
         let running = self.launcher.running_nodes()?;
         match self.nodes.difference(&running).find(|node| !self.active.borrow().contains_key(node))
         {
-            Some(node) => {
-                Err(Failure::new(FailureKind::Refused, format_args!("{node} is not running")).hint(
-                    advice!("see {}", ShellCommand::dfs("cluster logs").operand(node.to_string())),
-                ))
-            }
+            Some(node) => Err(Failure::refused(format_args!("{node} is not running")).hint(
+                advice!("see {}", ShellCommand::dfs("cluster logs").operand(node.to_string())),
+            )),
             None => Ok(()),
         }
     }
@@ -262,10 +260,9 @@ impl<'a> Experiments<'a> {
             // `watch.progress` is the time of the last repair. Allow `dead_after` on top, during
             // which the leader waits before it declares the node dead.
             if hold.is_none() && watch.progress.elapsed() > RECOVERY + dead_after {
-                return Err(Failure::new(
-                    FailureKind::Unavailable,
-                    format_args!("the copies on {node} were not replaced"),
-                ));
+                return Err(Failure::unavailable(format_args!(
+                    "the copies on {node} were not replaced"
+                )));
             }
 
             // Do not wait for repairs that have no target node, such as those of a file that has a
@@ -317,7 +314,7 @@ impl<'a> Experiments<'a> {
 
         let message =
             format!("after {fault} {node}, the cluster did not recover within {}", span(RECOVERY));
-        Err(Failure::new(FailureKind::Unavailable, message).hint(advice!("see {}", "status")))
+        Err(Failure::unavailable(message).hint(advice!("see {}", "status")))
     }
 
     /// Polls the cluster's status, and records when the fault is detected and repair begins.
@@ -422,13 +419,13 @@ impl<'a> Experiments<'a> {
                 }
             }
 
-            return Err(Failure::new(
-                FailureKind::Integrity,
-                format_args!("the damage to {} on {node} was not detected", file.name),
-            ));
+            return Err(Failure::integrity(format_args!(
+                "the damage to {} on {node} was not detected",
+                file.name
+            )));
         }
 
-        Err(Failure::new(FailureKind::Refused, format_args!("{node} is not receiving new chunks"))
+        Err(Failure::refused(format_args!("{node} is not receiving new chunks"))
             .hint(advice!("see {}", ShellCommand::dfs("why").operand(node.to_string()))))
     }
 
@@ -457,7 +454,7 @@ impl<'a> Experiments<'a> {
 }
 
 fn refuse(message: String, hint: impl Into<Advice>) -> Result<(), Failure> {
-    Err(Failure::new(FailureKind::Refused, message).hint(hint))
+    Err(Failure::refused(message).hint(hint))
 }
 
 /// How unhealthy a node is, from best to worst.

@@ -4,7 +4,7 @@ use super::Fault;
 use super::workload::Totals;
 use crate::table::{LayOut, Table};
 use dfs_client::advice;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::moment::span;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::time::whole_milliseconds;
@@ -47,10 +47,9 @@ impl Verdict {
     /// Fails if acknowledged data was lost.
     pub fn check(&self) -> Result<(), Failure> {
         let Some(name) = self.totals.lost.first() else { return Ok(()) };
-        Err(Failure::new(
-            FailureKind::Integrity,
-            format_args!("acknowledged data is lost or unreadable, for example {name}"),
-        )
+        Err(Failure::integrity(format_args!(
+            "acknowledged data is lost or unreadable, for example {name}"
+        ))
         .hint(advice!("the files were kept; see {} and {}", "why", "events")))
     }
 

@@ -2,7 +2,7 @@
 
 use super::Launcher;
 use super::stop::not_running;
-use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::failure::{Failure, plain};
 use dfs_client::{advice, local_file};
 use dfs_core::types::id::NodeName;
 use dfs_nodes::fault::NodeFault;
@@ -18,14 +18,13 @@ impl Launcher {
         // Fail if the directory has no cluster.
         self.record()?;
         let path = self.layout.root().join("nodes/chaos.lock");
-        let file =
-            File::create(&path).map_err(|cause| Failure::local_file("lock", &path, &cause))?;
+        let file = File::create(&path).map_err(Failure::cannot("lock", &path))?;
 
         if !local_file::try_lock(&file, &path) {
-            return Err(Failure::new(
-                FailureKind::Refused,
-                advice!("another {} is running on this cluster", "chaos"),
-            ));
+            return Err(Failure::refused(advice!(
+                "another {} is running on this cluster",
+                "chaos"
+            )));
         }
         Ok(file)
     }
@@ -34,10 +33,7 @@ impl Launcher {
     pub fn send(&self, name: NodeName, signal: Signal) -> Result<(), Failure> {
         let process = self.running(name).ok_or_else(|| not_running(name))?;
         process.signal(signal).map(drop).map_err(|cause| {
-            Failure::new(
-                FailureKind::Other,
-                format_args!("cannot signal {name}: {}", plain(&cause)),
-            )
+            Failure::other(format_args!("cannot signal {name}: {}", plain(&cause)))
         })
     }
 
@@ -56,16 +52,14 @@ impl Launcher {
     /// Deletes the data of a node that is not running.
     pub fn wipe(&self, name: NodeName) -> Result<(), Failure> {
         let data = self.layout.node(name).join("data");
-        std::fs::remove_dir_all(&data).map_err(|cause| Failure::local_file("remove", &data, &cause))
+        std::fs::remove_dir_all(&data).map_err(Failure::cannot("remove", &data))
     }
 
     /// Finds `pattern` in a storage node's newest chunks, and flips one of its bits on disk.
     pub async fn flip_bit(&self, name: NodeName, pattern: Vec<u8>) -> Result<(), Failure> {
         let segments = self.layout.node(name).join("data/segments");
-        let flip = move || {
-            flip_bit(&segments, &pattern)
-                .map_err(|cause| Failure::local_file("damage", &segments, &cause))
-        };
+        let flip =
+            move || flip_bit(&segments, &pattern).map_err(Failure::cannot("damage", &segments));
         self.world.scope.blocking(flip).await.map_err(|_| Failure::interrupted())?
     }
 }

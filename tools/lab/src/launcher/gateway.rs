@@ -2,7 +2,7 @@
 
 use super::record::ClusterRecord;
 use super::{Launcher, LocalNode, ready};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::s3::{Credentials, Endpoint};
 use dfs_client::{ClientSettings, advice, local_file};
 use dfs_core::types::id::Role;
@@ -91,8 +91,7 @@ impl Launcher {
         let credentials = add_first_user(&client, DEV_USER, None).await;
         client.close().await;
 
-        let text = toml::to_string(&credentials?)
-            .map_err(|error| Failure::new(FailureKind::Other, error))?;
+        let text = toml::to_string(&credentials?).map_err(Failure::other)?;
         let heading = advice!(
             "# The access key of the user dev. If this file is missing, {} creates another key.",
             "cluster up"
@@ -130,8 +129,9 @@ impl Launcher {
         else {
             let message =
                 format!("the cluster in {} has no S3 gateway", self.layout.root().display());
-            return Err(Failure::new(FailureKind::NotFound, message)
-                .hint(advice!("add one with {}", "cluster up -d -g 1")));
+            return Err(
+                Failure::not_found(message).hint(advice!("add one with {}", "cluster up -d -g 1"))
+            );
         };
 
         let path = self.layout.access_key();

@@ -3,7 +3,7 @@
 
 use super::ready::{self, Starts};
 use super::{ClusterRecord, Launcher, READY_TIMEOUT, Shape};
-use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::failure::{Failure, plain};
 use dfs_client::report::moment::remaining;
 use dfs_client::{Client, ShellCommand, advice, local_file};
 use dfs_core::settings::ClusterSettings;
@@ -48,14 +48,12 @@ impl Launcher {
             // A cluster that has an id has run before, so its nodes would not trust a new
             // authority.
             if record.cluster.is_some() {
-                return Err(Failure::new(
-                    FailureKind::NotFound,
-                    "this cluster's certificates are missing",
-                )
-                .hint(advice!(
-                    "restore the `certs` directory, or start over with {}",
-                    "cluster down --purge"
-                )));
+                return Err(Failure::not_found("this cluster's certificates are missing").hint(
+                    advice!(
+                        "restore the `certs` directory, or start over with {}",
+                        "cluster down --purge"
+                    ),
+                ));
             }
             // Remove the key that an interrupted first start may have left without a certificate.
             let _ = std::fs::remove_file(self.layout.certificates().join("ca.key"));
@@ -64,11 +62,8 @@ impl Launcher {
 
         let root =
             RecoveryKey::of(&certificates.valid_authority(&self.world)?).ok_or_else(|| {
-                Failure::new(
-                    FailureKind::Refused,
-                    "this cluster's authority is not a root authority",
-                )
-                .hint(advice!("start over with {}", "cluster down --purge"))
+                Failure::refused("this cluster's authority is not a root authority")
+                    .hint(advice!("start over with {}", "cluster down --purge"))
             })?;
         let hosts = Hosts { launcher: self, record, root };
 
@@ -204,10 +199,9 @@ impl Hosts<'_> {
                 .await?;
 
             if !self.has_joined(first) {
-                return Err(Failure::new(
-                    FailureKind::Refused,
-                    format_args!("the cluster assigned {first} a different number"),
-                )
+                return Err(Failure::refused(format_args!(
+                    "the cluster assigned {first} a different number"
+                ))
                 .hint("after a recovery, a local cluster cannot grow; create another one"));
             }
         }
@@ -263,8 +257,9 @@ impl Hosts<'_> {
                     "the service has not started {first}: {}",
                     local::log_file::last_message(&log)
                 );
-                return Err(Failure::new(FailureKind::Other, message)
-                    .hint(format_args!("its log is {}", log.display())));
+                return Err(
+                    Failure::other(message).hint(format_args!("its log is {}", log.display()))
+                );
             }
 
             sleep(POLL_INTERVAL).await;
@@ -289,10 +284,11 @@ impl Hosts<'_> {
         }
 
         let service = local::spawn(&mut command, machine.root()).map_err(|cause| {
-            Failure::new(
-                FailureKind::Other,
-                format_args!("cannot start {}: {}", launcher.executable.display(), plain(&cause)),
-            )
+            Failure::other(format_args!(
+                "cannot start {}: {}",
+                launcher.executable.display(),
+                plain(&cause)
+            ))
         })?;
         launcher.services.lock().push(service);
         Ok(())

@@ -25,9 +25,7 @@ pub struct Layout(PathBuf);
 impl Layout {
     /// Returns the file paths for a cluster directory, which need not exist yet.
     pub fn of(directory: &Path) -> Result<Layout, Failure> {
-        std::path::absolute(directory)
-            .map(Layout)
-            .map_err(|cause| Failure::local_file("find", directory, &cause))
+        std::path::absolute(directory).map(Layout).map_err(Failure::cannot("find", directory))
     }
 
     /// Returns the cluster directory.
@@ -107,7 +105,7 @@ impl Layout {
                 .map(|entry| Ok(entry?.file_name()))
                 .collect::<io::Result<Vec<_>>>()
         };
-        let names = names().map_err(|cause| Failure::local_file("read", &self.0, &cause))?;
+        let names = names().map_err(Failure::cannot("read", &self.0))?;
         Ok(names.iter().all(|name| name == "lock"))
     }
 }

@@ -1,7 +1,7 @@
 //! The lock of a cluster directory. It lets only one command at a time change the cluster.
 
 use super::Layout;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::local_file;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -28,7 +28,7 @@ impl DirectoryLock {
         loop {
             let result =
                 OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
-            let file = result.map_err(|cause| Failure::local_file("lock", &path, &cause))?;
+            let file = result.map_err(Failure::cannot("lock", &path))?;
             if local_file::try_lock(&file, &path) {
                 return Ok(DirectoryLock { _file: file });
             }
@@ -38,8 +38,7 @@ impl DirectoryLock {
                     "another command is changing the cluster in {}",
                     layout.root().display()
                 );
-                return Err(Failure::new(FailureKind::Other, message)
-                    .hint("try again when it has finished"));
+                return Err(Failure::other(message).hint("try again when it has finished"));
             }
             sleep(RETRY).await;
         }

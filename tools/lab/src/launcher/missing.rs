@@ -77,16 +77,13 @@ impl MissingNodes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_client::failure::FailureKind;
 
     /// Marks `names` as missing in a cluster with the given numbers of nodes.
     ///
     /// Returns the error's hint, or `None` if the cluster works without them.
     fn hint(metadata: u16, storage: u16, start: Start, names: &[&str]) -> Option<String> {
         let mut missing = MissingNodes::new(Shape::new(metadata, storage).unwrap(), start);
-        let reason = |name: &str| {
-            Failure::new(FailureKind::Other, format_args!("{name} ended")).hint("see its log")
-        };
+        let reason = |name: &str| Failure::other(format_args!("{name} ended")).hint("see its log");
         let outcome =
             names.iter().try_for_each(|name| missing.add(name.parse().unwrap(), reason(name)));
 

@@ -2,7 +2,7 @@
 //! them too.
 
 use super::{Launcher, Shape};
-use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::failure::{Failure, plain};
 use dfs_core::types::id::NodeName;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -73,10 +73,7 @@ impl Launcher {
     pub(super) fn free_port(&self, user: impl std::fmt::Display) -> Result<u16, Failure> {
         let result = self.reservations.reserve_free(u16::from_le_bytes(self.world.entropy.bytes()));
         result.map_err(|cause| {
-            Failure::new(
-                FailureKind::Other,
-                format_args!("cannot find a free port for {user}: {}", plain(&cause)),
-            )
+            Failure::other(format_args!("cannot find a free port for {user}: {}", plain(&cause)))
         })
     }
 

@@ -194,7 +194,7 @@ fn not_ready(
 mod tests {
     use super::*;
     use crate::launcher::Shape;
-    use dfs_client::sample::{RaftRole, metadata_node, storage_node};
+    use crate::sample::{RaftRole, metadata_node, storage_node};
     use dfs_core::wire::metadata::{MetadataNodeInfo, StorageNodeInfo};
 
     /// Returns `ready`, or the first node that is not ready and the reason.

@@ -2,7 +2,7 @@
 //! cluster.
 
 use super::Shape;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{PROGRAM, advice, local_file};
 use dfs_core::types::id::{ClusterId, NodeName, Role};
 use dfs_transport::small_file;
@@ -49,7 +49,7 @@ impl ClusterRecord {
     pub fn read(path: &Path) -> Result<Option<ClusterRecord>, Failure> {
         let text = match small_file::read_text(path) {
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|cause| Failure::local_file("read", path, &cause))?,
+            read => read.map_err(Failure::cannot("read", path))?,
         };
 
         // Check the format first, because another format may have other fields.
@@ -60,12 +60,12 @@ impl ClusterRecord {
             && format != i64::from(FORMAT)
         {
             let message = format!("{} has the unknown format {format}", path.display());
-            return Err(Failure::new(FailureKind::LocalFile, message)
+            return Err(Failure::local(message)
                 .hint(advice!("use the version of {PROGRAM} that created it")));
         }
 
         ClusterRecord::parse(&text).map(Some).ok_or_else(|| {
-            Failure::new(FailureKind::LocalFile, format_args!("{} is damaged", path.display()))
+            Failure::local(format_args!("{} is damaged", path.display()))
                 .hint("create a new cluster in another directory")
         })
     }
@@ -115,7 +115,7 @@ impl ClusterRecord {
             console: self.console,
             ports,
         });
-        let text = text.map_err(|error| Failure::new(FailureKind::Other, error))?;
+        let text = text.map_err(Failure::other)?;
         let heading =
             advice!("# A local cluster of {PROGRAM}. Written by {}; do not edit.", "cluster up");
         local_file::replace(path, format!("{heading}\n{text}").as_bytes(), 0o644)
@@ -138,6 +138,7 @@ impl ClusterRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dfs_client::failure::FailureKind;
 
     /// Returns a `cluster.toml` with 1 metadata node, 2 storage nodes and 2 gateways.
     fn record() -> ClusterRecord {

@@ -1,6 +1,6 @@
 //! The shape of a local cluster: how many metadata nodes, storage nodes and gateways it has.
 
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::settings::write_quorum;
 use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::types::unit::count;
@@ -56,9 +56,7 @@ impl Shape {
     ///
     /// Fails if a number is out of range, or if the number of metadata nodes is even.
     pub fn new(metadata: u16, storage: u16) -> Result<Shape, Failure> {
-        let usage_error = |message: String, hint: String| {
-            Err(Failure::new(FailureKind::Usage, message).hint(hint))
-        };
+        let usage_error = |message: String, hint: String| Err(Failure::usage(message).hint(hint));
         match (metadata, storage) {
             (0, _) => usage_error(
                 "a cluster needs a metadata node".to_owned(),
@@ -87,10 +85,9 @@ impl Shape {
     /// Sets the number of gateways. Fails if there are too many.
     pub fn with_gateways(self, gateways: u16) -> Result<Shape, Failure> {
         if gateways > GATEWAYS_MAX {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                format_args!("{gateways} gateways are too many for one machine"),
-            )
+            return Err(Failure::usage(format_args!(
+                "{gateways} gateways are too many for one machine"
+            ))
             .hint(format_args!("use at most -g {GATEWAYS_MAX}")));
         }
         Ok(Shape { gateways, ..self })
@@ -101,10 +98,10 @@ impl Shape {
         if (1..=self.storage).contains(&hosts) {
             return Ok(Shape { hosts, ..self });
         }
-        Err(Failure::new(
-            FailureKind::Usage,
-            format_args!("{} storage nodes cannot be on {hosts} hosts", self.storage),
-        )
+        Err(Failure::usage(format_args!(
+            "{} storage nodes cannot be on {hosts} hosts",
+            self.storage
+        ))
         .hint("give each host a storage node, as in --hosts 4 -s 8"))
     }
 
@@ -208,6 +205,7 @@ impl fmt::Display for Shape {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dfs_client::failure::FailureKind;
 
     #[test]
     fn shapes_that_make_no_sense_are_refused_with_the_fix() {

@@ -1,7 +1,7 @@
 //! Stops the nodes of a local cluster, and deletes the cluster.
 
 use super::{DirectoryLock, LOCK_TIMEOUT, Launcher, Process};
-use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::failure::{Failure, plain};
 use dfs_client::{ShellCommand, advice};
 use dfs_core::types::id::NodeName;
 use dfs_machine::local;
@@ -166,10 +166,7 @@ impl Launcher {
     ) -> Result<Processes, Failure> {
         for (name, process) in &processes {
             let failed = |cause| {
-                Failure::new(
-                    FailureKind::Other,
-                    format_args!("cannot send a signal to {name}: {}", plain(&cause)),
-                )
+                Failure::other(format_args!("cannot send a signal to {name}: {}", plain(&cause)))
             };
             // Also send SIGCONT, because a suspended process cannot shut down.
             process.signal(signal).and_then(|_| process.signal(Signal::CONT)).map_err(failed)?;
@@ -230,7 +227,7 @@ impl Launcher {
 }
 
 pub(super) fn not_running(name: NodeName) -> Failure {
-    Failure::new(FailureKind::NotFound, format_args!("{name} is not running")).hint(advice!(
+    Failure::not_found(format_args!("{name} is not running")).hint(advice!(
         "start it with {}",
         ShellCommand::dfs("cluster restart").operand(name.to_string())
     ))
@@ -240,13 +237,8 @@ pub(super) fn not_running(name: NodeName) -> Failure {
 fn check_all_exited(survivors: Processes) -> Result<(), Failure> {
     match survivors.first() {
         None => Ok(()),
-        Some((name, _)) => {
-            Err(Failure::new(FailureKind::Other, format_args!("{name} did not stop in time")).hint(
-                advice!(
-                    "kill it with {}",
-                    ShellCommand::dfs("cluster kill").operand(name.to_string())
-                ),
-            ))
-        }
+        Some((name, _)) => Err(Failure::other(format_args!("{name} did not stop in time")).hint(
+            advice!("kill it with {}", ShellCommand::dfs("cluster kill").operand(name.to_string())),
+        )),
     }
 }

@@ -1,4 +1,5 @@
 use super::*;
+use dfs_client::failure::FailureKind;
 use dfs_machine::Notes;
 use std::process::Command;
 

@@ -1,7 +1,7 @@
 //! Opens and creates directories below a root, without following symbolic links below it.
 
 use dfs_client::NameBytes;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::local_file::{directory_of, sync_directory};
 use rustix::fs::{Mode, OFlags, openat};
 use std::fs::{DirBuilder, File};
@@ -67,16 +67,17 @@ fn create_directory(
                 "{} is not a directory, or is a link to one",
                 NameBytes::from(path.as_os_str())
             );
-            return Err(Failure::new(FailureKind::LocalFile, message));
+            return Err(Failure::local(message));
         }
         Err(cause) => Err(cause),
     };
-    result.map_err(|cause| Failure::local_file("create directory", path, &cause))
+    result.map_err(Failure::cannot("create directory", path))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dfs_client::failure::FailureKind;
 
     /// The root is created with its missing parents. It may be a symbolic link, but not a file.
     #[test]

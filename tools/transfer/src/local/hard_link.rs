@@ -160,7 +160,7 @@ pub fn replace(path: &Path, temporary: &Path, first: &Path) -> io::Result<bool> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_client::sample::names;
+    use crate::sample::names;
     use futures_util::FutureExt;
     use std::pin::pin;
 

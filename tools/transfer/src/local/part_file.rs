@@ -13,7 +13,7 @@ use crate::local::attribute;
 use crate::preservation::{Direction, Fidelity, Preservation};
 use crate::save::SaveOptions;
 use dfs_client::NameBytes;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::local_file::{Links, directory_of, is_named, sync_directory, umask};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::Revision;
@@ -366,21 +366,21 @@ impl HiddenNames<'_> {
 /// Fails if a regular file cannot be put there, for example because it is a directory.
 fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
     let Some(name) = target.file_name() else {
-        return Err(Failure::new(
-            FailureKind::LocalFile,
-            format_args!("{} does not name a file", NameBytes::from(target.as_os_str())),
-        ));
+        return Err(Failure::local(format_args!(
+            "{} does not name a file",
+            NameBytes::from(target.as_os_str())
+        )));
     };
     let text = target.as_os_str().as_bytes();
     if text.ends_with(b"/") || text.ends_with(b"/.") {
         let message = format!("{} can only be a directory", NameBytes::from(target.as_os_str()));
-        return Err(Failure::new(FailureKind::LocalFile, message).hint("specify a file in it"));
+        return Err(Failure::local(message).hint("specify a file in it"));
     }
 
     if let Ok(metadata) = target.symlink_metadata() {
         if metadata.is_dir() || target.is_dir() {
             let message = format!("{} is a directory", NameBytes::from(target.as_os_str()));
-            return Err(Failure::new(FailureKind::LocalFile, message).hint("specify a file in it"));
+            return Err(Failure::local(message).hint("specify a file in it"));
         }
 
         // A symbolic link is replaced, unless it points to a special file such as a pipe or a
@@ -390,8 +390,7 @@ fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
             || target.metadata().is_ok_and(|destination| is_special(&destination))
         {
             let message = format!("{} is not a regular file", NameBytes::from(target.as_os_str()));
-            return Err(Failure::new(FailureKind::LocalFile, message)
-                .hint("write to standard output with --out -"));
+            return Err(Failure::local(message).hint("write to standard output with --out -"));
         }
     }
 

@@ -109,7 +109,7 @@ pub fn attributes(metadata: &Metadata) -> io::Result<FileAttributes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_client::sample::names;
+    use crate::sample::names;
 
     #[test]
     fn a_special_file_replaces_a_regular_one_but_no_other_special_file() {

@@ -1,7 +1,7 @@
 //! Decides from the arguments of `upload` what is uploaded, and under which names.
 
 use super::{check_distinct, check_target, split_target};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, FileName, NameBytes};
 use dfs_core::model::EntryKind;
@@ -56,7 +56,7 @@ impl<'a> Operands<'a> {
         let (sources, last) = split_target(paths);
         let target = match (last, name) {
             (Some(_), Some(_)) => {
-                return Err(Failure::new(FailureKind::Usage, "--name takes one source")
+                return Err(Failure::usage("--name takes one source")
                     .hint("omit --name and give a directory as the last argument"));
             }
             (Some(last), None) => RemotePath::from_argument(last.as_os_str())?,
@@ -155,17 +155,14 @@ pub fn is_piped(source: &Path) -> bool {
 pub fn base_name(path: &Path) -> Result<FileName, Failure> {
     const HINT: &str = "give the full name in the cluster as the last argument, or with --name";
     if is_piped(path) {
-        return Err(Failure::new(FailureKind::Usage, "standard input has no name").hint(HINT));
+        return Err(Failure::usage("standard input has no name").hint(HINT));
     }
 
     let unusable = |reason: &str| {
-        Failure::new(
-            FailureKind::Usage,
-            format_args!(
-                "cannot use the local name of {}: {reason}",
-                NameBytes::from(path.as_os_str())
-            ),
-        )
+        Failure::usage(format_args!(
+            "cannot use the local name of {}: {reason}",
+            NameBytes::from(path.as_os_str())
+        ))
         .hint(HINT)
     };
     let base = path.file_name().ok_or_else(|| unusable("it has no name"))?;

@@ -1,8 +1,9 @@
 use super::*;
 use crate::Direction;
 use crate::preservation::Fidelity;
+use crate::sample::file_info;
 use dfs_client::FileInfo;
-use dfs_client::sample::file_info;
+use dfs_client::failure::FailureKind;
 use dfs_core::types::id::BlobNumber;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::FileAttributes;

@@ -5,7 +5,7 @@ use crate::observer::Event;
 use crate::parents::keep_parents;
 use crate::plan::Plan;
 use crate::{Goal, Transfer};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::types::name::NameBytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -53,7 +53,7 @@ impl Run<'_> {
 
         if has_surplus && !self.may_delete && !self.is_incomplete.get() {
             let message = format!("{source} has no files; nothing was deleted from {target}");
-            return Err(Failure::new(FailureKind::Refused, message).hint(
+            return Err(Failure::refused(message).hint(
                 "check the path, the patterns and that its disk is mounted, or add --allow-empty",
             ));
         }

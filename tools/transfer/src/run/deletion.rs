@@ -32,7 +32,7 @@ impl Run<'_> {
 
         if self.surplus.borrow().has_overflowed() {
             let message = format!("one run deletes at most {SURPLUS_PATHS_MAX} of {count} paths");
-            return Err(Failure::new(FailureKind::Other, message).hint("run the command again"));
+            return Err(Failure::other(message).hint("run the command again"));
         }
         Ok(())
     }

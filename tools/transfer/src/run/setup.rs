@@ -54,8 +54,7 @@ impl Transfer<'_> {
     }
 
     pub(super) fn exclusions(&self) -> Result<Exclusions, Failure> {
-        Exclusions::new(&self.options.exclude)
-            .map_err(|error| Failure::new(FailureKind::Usage, error))
+        Exclusions::new(&self.options.exclude).map_err(Failure::usage)
     }
 
     /// Starts a scan of the source tree. `root` holds the attributes to report for its root.

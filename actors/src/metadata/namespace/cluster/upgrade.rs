@@ -3,7 +3,7 @@
 use super::ClusterServer;
 use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::{NodeName, Role};
+use dfs_core::types::id::NodeName;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{DescribeNode, Once, RaiseLevel, TakeSnapshot};
 use dfs_metadata::{self as meta, Caller};
@@ -56,7 +56,7 @@ impl ClusterServer<'_> {
         let build = if self.endpoint.identity().node() == Some(node) {
             self.endpoint.build()
         } else {
-            let destination = Destination { address, role: Role::Metadata, node: Some(node) };
+            let destination = Destination::metadata(node, address);
             let deadline = Instant::now() + DESCRIBE_WITHIN;
             let reply = self
                 .endpoint

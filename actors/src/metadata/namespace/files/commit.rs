@@ -92,7 +92,7 @@ impl FileServer<'_> {
         }
 
         let was_executed = self.raft.look_up(move |view| meta::was_executed(view, key)).await?;
-        if was_executed { Ok(()) } else { Err(Refusal::TooLarge) }
+        was_executed.ok_or(Refusal::TooLarge)
     }
 
     /// Checks that storage nodes have confirmed the replicas of a commit's upload.

@@ -107,9 +107,7 @@ impl IdentityServer<'_> {
 
         self.check_sender(sender).await?;
         // The sender must prove that it owns each key.
-        if !keys().all(|key| is_proven(key, sender.key)) {
-            return Err(Refusal::Malformed);
-        }
+        keys().all(|key| is_proven(key, sender.key)).ok_or(Refusal::Malformed)?;
 
         let clock_difference_ms = time.0.abs_diff(now.0);
         if clock_difference_ms > JOIN_CLOCK_DIFFERENCE_MAX_MS {

@@ -1,6 +1,6 @@
 use super::*;
+use crate::sample::{address, storage_node};
 use crate::view::json::tests::value;
-use dfs_client::sample::{address, storage_node};
 use dfs_core::model::{
     BalanceState, BalanceSummary, DiskDescription, HealthCause, HealthChange, HostDisk, WaitReason,
 };

@@ -2,10 +2,9 @@
 
 use crate::command::build;
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientError};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::unit::ByteCount;
@@ -41,10 +40,7 @@ pub struct BackupArgs {
 
 impl BackupArgs {
     pub fn run(self) -> Result<(), Failure> {
-        run_with_client(
-            |world| self.cluster.client(world),
-            async |world, client| back_up(world, client, &self.file).await,
-        )
+        self.cluster.run(async |world, client| back_up(world, client, &self.file).await)
     }
 }
 
@@ -61,7 +57,7 @@ pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), 
         match write_backup(client, file).await {
             Ok(bytes) => {
                 verify_backup(temporary_file.hidden_path())
-                    .map_err(|cause| Failure::local_file("verify the new", path, &cause))?;
+                    .map_err(Failure::cannot("verify the new", path))?;
                 temporary_file.finish().map_err(write_failure)?;
                 note(format_args!("wrote {} to {}", ByteCount(bytes), path.display()));
                 return Ok(());
@@ -77,7 +73,7 @@ pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), 
 
     let text = "the metadata leader or its Raft snapshot kept changing during the backup; try \
          again later";
-    Err(Failure::new(FailureKind::Unavailable, text))
+    Err(Failure::unavailable(text))
 }
 
 /// Reads the backup at `path` back and checks it.

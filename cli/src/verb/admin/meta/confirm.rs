@@ -1,7 +1,6 @@
 //! `meta confirm`: accepts the recovered rights or locks, although withdrawals may be missing.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::{Args, ValueEnum};
 use dfs_client::failure::Failure;
@@ -40,16 +39,13 @@ impl ConfirmArgs {
             Subject::Locks => WithdrawalKind::Locks,
         };
 
-        run_with_client(
-            |world| self.cluster.client(world),
-            async |_, client| {
-                if client.admin().confirm_recovery(kind).await? {
-                    note(format_args!("confirmed the recovered {kind}"));
-                } else {
-                    note(format_args!("the {kind} need no confirmation"));
-                }
-                Ok(())
-            },
-        )
+        self.cluster.run(async |_, client| {
+            if client.admin().confirm_recovery(kind).await? {
+                note(format_args!("confirmed the recovered {kind}"));
+            } else {
+                note(format_args!("the {kind} need no confirmation"));
+            }
+            Ok(())
+        })
     }
 }

@@ -2,13 +2,12 @@
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::advice;
 use dfs_client::diagnosis::unrecovered_backups;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::DiscardRisks;
@@ -49,35 +48,32 @@ impl DiscardArgs {
     pub fn run(self) -> Result<(), Failure> {
         check_can_confirm(self.yes)?;
 
-        run_with_client(
-            |world| self.cluster.client(world),
-            async |world, client| {
-                let status = client.admin().status().await?;
-                let risks = client.admin().discard_risks(status.history).await?;
-                self.check_risks(&risks)?;
+        self.cluster.run(async |world, client| {
+            let status = client.admin().status().await?;
+            let risks = client.admin().discard_risks(status.history).await?;
+            self.check_risks(&risks)?;
 
-                let replicas = count(status.unknown_chunks, "replica", "replicas");
-                let amount = format!("{replicas} ({})", ByteCount(status.unknown_bytes));
+            let replicas = count(status.unknown_chunks, "replica", "replicas");
+            let amount = format!("{replicas} ({})", ByteCount(status.unknown_bytes));
 
-                let question = format!(
-                    "storage nodes found {amount} of files that were lost in a \
+            let question = format!(
+                "storage nodes found {amount} of files that were lost in a \
                      recovery\npermanently delete these and any others, so that no backup can \
                      bring the files back? [y/N] "
-                );
-                if !self.yes && !confirmed(world, question).await? {
-                    return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
-                }
+            );
+            if !self.yes && !confirmed(world, question).await? {
+                return Err(Failure::other("nothing was deleted"));
+            }
 
-                // `status.history` changes with each metadata recovery. Passing it makes the
-                // request fail if another recovery happened while the user was answering.
-                client.admin().discard_unknown_chunks(status.history, risks).await?;
-                note(format_args!(
-                    "discarded the unknown chunks; the storage nodes are deleting them ({amount} \
+            // `status.history` changes with each metadata recovery. Passing it makes the
+            // request fail if another recovery happened while the user was answering.
+            client.admin().discard_unknown_chunks(status.history, risks).await?;
+            note(format_args!(
+                "discarded the unknown chunks; the storage nodes are deleting them ({amount} \
                      so far)"
-                ));
-                Ok(())
-            },
-        )
+            ));
+            Ok(())
+        })
     }
 
     /// Prints each risk that a flag accepts, and fails at the first one that none does.
@@ -85,7 +81,7 @@ impl DiscardArgs {
         if !risks.backups.is_empty() {
             let message = unrecovered_backups(&risks.backups);
             if !self.force {
-                return Err(Failure::new(FailureKind::Refused, message).hint(advice!(
+                return Err(Failure::refused(message).hint(advice!(
                     "get them with {}; --force destroys their files permanently",
                     "meta recover --from NODE:FILE --allow-older"
                 )));
@@ -101,7 +97,7 @@ impl DiscardArgs {
                 names.join(", ")
             );
             if !self.skip_offline {
-                return Err(Failure::new(FailureKind::Refused, message).hint(
+                return Err(Failure::refused(message).hint(
                     "start the offline nodes, or remove those that are lost; to continue without \
                      them, add --skip-offline",
                 ));

@@ -9,7 +9,7 @@ use crate::command::{build, confirmation, runtime};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::words::names;
 use dfs_client::{ShellCommand, advice};
 use dfs_core::operator::survey::Doubt;
@@ -194,7 +194,7 @@ fn parse_source(source: &Path, until: Option<u64>) -> Result<RecoverySource, Fai
 
     match node.parse::<NodeName>() {
         Ok(node) if node.role == Role::Metadata && until.is_some() => {
-            Err(Failure::new(FailureKind::Usage, "--until applies only to a backup"))
+            Err(Failure::usage("--until applies only to a backup"))
         }
         Ok(node) if backup.is_some() || file.is_empty() => {
             Ok(RecoverySource::Node { node, backup, until })

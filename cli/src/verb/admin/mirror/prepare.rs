@@ -5,7 +5,7 @@ use crate::command::deletion::print_deletions;
 use crate::view::output::{note, print, show};
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::{PreparationReport, mirror_command};
 use dfs_client::{Client, ErrorKind, FileName, Preparation, World, advice};
 use dfs_core::transfer::mirror::preparation::{MissingItems, PreparationOptions};
@@ -81,7 +81,7 @@ impl PrepareArgs {
         else {
             let message =
                 format!("no mirror into {directory} has recorded its source's users and grants");
-            return Err(Failure::new(FailureKind::NotFound, message).hint(NEEDS));
+            return Err(Failure::not_found(message).hint(NEEDS));
         };
         let mut report = PreparationReport::from(&preparation);
 
@@ -111,7 +111,7 @@ impl PrepareArgs {
             0 => "the mirror has not recorded all of the source's users and grants".to_owned(),
             remaining => format!("{} could not be made", changes(remaining)),
         };
-        Err(Failure::new(FailureKind::Refused, message)
+        Err(Failure::refused(message)
             .hint("see the list above; it is safe to run this command again"))
     }
 }

@@ -12,7 +12,7 @@ use crate::verb::machine::join::read_invitation;
 use crate::view::output::{note, print, show};
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::rate_limit::RateLimit;
 use dfs_client::report::moment::{parse_span, span, utc};
 use dfs_client::report::{DifferenceReport, MirrorVerifyReport, mirror_name, mirror_progress};
@@ -258,8 +258,7 @@ impl AddArgs {
         // Reject a mistyped `CLUSTER:` prefix, and an invalid snapshot name in `--keep`.
         directory.check_new()?;
         if let Some(name) = &self.keep {
-            SnapshotInfo::check_name(name)
-                .map_err(|refusal| Failure::new(FailureKind::Usage, refusal))?;
+            SnapshotInfo::check_name(name).map_err(Failure::usage)?;
         }
 
         let options = TargetOptions {
@@ -345,8 +344,9 @@ impl VerifyArgs {
                 "{} from the source",
                 count(comparison.differences, "name differs", "names differ")
             );
-            return Err(Failure::new(FailureKind::Integrity, message)
-                .hint(advice!("{} repairs the copy", "mirror resync")));
+            return Err(
+                Failure::integrity(message).hint(advice!("{} repairs the copy", "mirror resync"))
+            );
         }
 
         let exception = match comparison.split_links {

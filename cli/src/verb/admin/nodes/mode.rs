@@ -2,7 +2,6 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::descent::DescentArgs;
-use crate::command::runtime::run_with_client;
 use crate::view::output::{NOTES, note};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
@@ -138,7 +137,7 @@ impl NodeArgs {
         &self,
         command: impl AsyncFnOnce(&Client) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        run_with_client(|world| self.cluster.client(world), async |_, client| command(client).await)
+        self.cluster.run(async |_, client| command(client).await)
     }
 
     /// Returns the storage nodes that the options select. Fails if there are none.
@@ -204,11 +203,10 @@ impl MaintenanceArgs {
             let MaintenanceTargets { nodes, members } = self.targets(client).await?;
             if let Some(info) = nodes.iter().find(|info| info.mode == NodeMode::Draining) {
                 let node = NodeName::storage(info.address.node);
-                return Err(Failure::new(FailureKind::Refused, format_args!("{node} is draining"))
-                    .hint(advice!(
-                        "run {} first",
-                        ShellCommand::dfs("drain").operand(node.to_string()).words("--cancel")
-                    )));
+                return Err(Failure::refused(format_args!("{node} is draining")).hint(advice!(
+                    "run {} first",
+                    ShellCommand::dfs("drain").operand(node.to_string()).words("--cancel")
+                )));
             }
 
             if self.cancel {
@@ -326,8 +324,7 @@ impl RemoveArgs {
             let descendants = match host {
                 Some(host) => Some(self.find_host_credentials(client, host).await?),
                 None if self.descent.is_given() => {
-                    return Err(Failure::new(
-                        FailureKind::Usage,
+                    return Err(Failure::usage(
                         "--made-since needs --host and a machine that has joined",
                     )
                     .hint(advice!("use it with {} for the node's key", "certs revoke")));
@@ -393,7 +390,7 @@ impl RemoveArgs {
         if descendants.plan().iter().any(is_own_key) {
             let message =
                 format!("your own key was created on {host} and would be revoked with it");
-            return Err(Failure::new(FailureKind::Refused, message).hint(advice!(
+            return Err(Failure::refused(message).hint(advice!(
                 "run this as another administrator; {} creates one with the recovery key",
                 "certs admin NAME"
             )));

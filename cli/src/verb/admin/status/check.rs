@@ -36,7 +36,7 @@ pub fn conclude(status: Result<Status, Failure>, as_json: bool) -> Result<(), Fa
     let _ = print(text);
 
     // The failure has no message, because it only carries the exit code.
-    if service_state.kind == OK.kind { Ok(()) } else { Err(Failure::new(service_state.kind, "")) }
+    (service_state.kind == OK.kind).ok_or_else(|| Failure::new(service_state.kind, ""))
 }
 
 fn state(verdict: Verdict) -> ServiceState {

@@ -1,9 +1,9 @@
 use super::*;
+use crate::sample::summary;
 use crate::verb::command_line::CommandLine;
 use crate::view::json::tests::value;
 use clap::Parser;
 use dfs_client::diagnosis::Verdict;
-use dfs_client::sample::summary;
 use dfs_core::model::WaitReason;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::quorum::Topology;
@@ -287,7 +287,7 @@ fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
 
 #[test]
 fn the_first_line_names_nodes_whose_heartbeats_are_overdue() {
-    use dfs_client::sample::{RaftRole, metadata_node, storage_node};
+    use crate::sample::{RaftRole, metadata_node, storage_node};
     use dfs_core::wire::metadata::{Health, StorageNodeInfo};
 
     let headline = |member_silent_ms, storage_silent_ms| {

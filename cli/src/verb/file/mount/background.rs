@@ -3,7 +3,7 @@
 use super::{MountArgs, fstab};
 use crate::view::output;
 use dfs_client::PROGRAM;
-use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::failure::{Failure, plain};
 use dfs_client::naming::base_directory::BaseDirectory;
 use std::fs::File;
 use std::io::{self, Read};
@@ -29,14 +29,14 @@ pub(super) fn start_in_background() -> Result<(), Failure> {
     };
 
     let code = start().map_err(|cause| {
-        Failure::new(FailureKind::Other, format_args!("cannot start a process: {}", plain(&cause)))
+        Failure::other(format_args!("cannot start a process: {}", plain(&cause)))
     })?;
 
     match code.and_then(crate::command::exit::kind_of) {
         _ if code == Some(0) => Ok(()),
         // The child has already printed its error.
         Some(kind) => Err(Failure::new(kind, "")),
-        None => Err(Failure::new(FailureKind::Other, "the mount process was killed")),
+        None => Err(Failure::other("the mount process was killed")),
     }
 }
 

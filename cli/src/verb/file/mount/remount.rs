@@ -3,7 +3,7 @@
 use super::MountArgs;
 use crate::command::runtime;
 use crate::view::output::note;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::mount_point::MountPoint;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -15,14 +15,14 @@ impl MountArgs {
     /// Changes the options of `mount`. Like a local disk, it stores all changes if it becomes `ro`.
     pub(super) fn remount(&self, mount: &MountPoint) -> Result<(), Failure> {
         if self.sync && !mount.is_synchronous() {
-            return Err(Failure::new(FailureKind::Usage, "a remount cannot turn on sync")
+            return Err(Failure::usage("a remount cannot turn on sync")
                 .hint("unmount the directory and mount it again"));
         }
 
         // The kernel refuses `ro` while a file is open for writing, so no change can follow.
         mount
             .remount(self.read_only, self.noexec)
-            .map_err(|cause| Failure::local_file("remount", &self.directory, &cause))?;
+            .map_err(Failure::cannot("remount", &self.directory))?;
         if !self.read_only {
             return Ok(());
         }
@@ -33,7 +33,7 @@ impl MountArgs {
 /// Waits until a mount has no pending changes. Fails if it has dropped some since it began.
 async fn wait_until_stored(mount: &MountPoint) -> Result<(), Failure> {
     let failure = |problem: &str| {
-        Failure::new(FailureKind::Other, format_args!("the mount is read-only, but {problem}"))
+        Failure::other(format_args!("the mount is read-only, but {problem}"))
             .hint("see the mount's log")
     };
     let mut last_pending = None;

@@ -70,7 +70,7 @@ impl MountArgs {
         let contact = tokio::select! {
             outcome = self.connect(world, &mount) => outcome,
             () = mount.ended() => {
-                Err(Failure::new(FailureKind::Other, "unmounted before the cluster responded"))
+                Err(Failure::other("unmounted before the cluster responded"))
             }
             () = interrupt.received() => Err(Failure::interrupted()),
         };
@@ -138,8 +138,7 @@ impl MountArgs {
 
         if steps.any(|path| path.starts_with(&directory)) {
             let message = format!("the mount would hide its client file {}", cluster.display());
-            return Err(Failure::new(FailureKind::Usage, message)
-                .hint("move the client file out of the directory"));
+            return Err(Failure::usage(message).hint("move the client file out of the directory"));
         }
         Ok(())
     }

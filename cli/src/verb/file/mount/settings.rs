@@ -83,7 +83,7 @@ fn default_buffer_bytes(memory_bytes: Option<u64>, part: NonZeroU64) -> usize {
 }
 
 pub(super) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
-    std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))
+    std::path::absolute(path).map_err(Failure::cannot("find", path))
 }
 
 #[cfg(test)]

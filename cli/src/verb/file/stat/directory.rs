@@ -56,7 +56,7 @@ fn text(report: DirectoryStatReport, info: &DirectoryInfo) -> String {
 mod tests {
     use super::*;
     use crate::command::remote_path::tests::path;
-    use dfs_client::sample::directory_info;
+    use crate::sample::directory_info;
 
     #[test]
     fn a_directory_shows_what_is_in_it() {

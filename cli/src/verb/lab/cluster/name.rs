@@ -32,8 +32,7 @@ struct NamedClusterReport {
 /// Gives a name to the cluster at `path`. Fails if no cluster file is found there.
 pub fn add(name: &ClusterName, path: &Path) -> Result<(), Failure> {
     ClusterFile::find(path).map_err(ClientError::from)?;
-    let path =
-        std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))?;
+    let path = std::path::absolute(path).map_err(Failure::cannot("find", path))?;
     ClusterNames::of_user()?.add(name, &path)?;
 
     note(format_args!(

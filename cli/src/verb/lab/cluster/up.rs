@@ -158,8 +158,9 @@ async fn watch(launcher: &Launcher) -> Result<(), Failure> {
         }
 
         if current_nodes.is_empty() && has_crashed {
-            return Err(Failure::new(FailureKind::Other, "no node is running")
-                .hint(advice!("{} shows why", "cluster logs")));
+            return Err(
+                Failure::other("no node is running").hint(advice!("{} shows why", "cluster logs"))
+            );
         }
         if current_nodes.is_empty() && !previous_nodes.is_empty() {
             note("the cluster was stopped");

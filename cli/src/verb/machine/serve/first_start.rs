@@ -10,7 +10,7 @@ use crate::verb::machine::join::GatewayArgs;
 use crate::view::output::print;
 use clap::Args;
 use dfs_client::ShellCommand;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::input::principal_name;
 use dfs_client::local_file;
 use dfs_client::s3::Credentials;
@@ -36,7 +36,7 @@ pub struct FirstStartArgs {
 }
 
 fn usage(message: impl Display) -> Failure {
-    Failure::new(FailureKind::Usage, message)
+    Failure::usage(message)
 }
 
 /// Parses the variable `name`, or the file that `NAME_FILE` names. An empty value counts as absent.
@@ -48,8 +48,9 @@ fn variable<T, E: Display>(
     let text = match (value_of(name), value_of(&format!("{name}_FILE"))) {
         (None, None) => return Ok(None),
         (Some(value), None) => value.to_string_lossy().into_owned(),
-        (None, Some(path)) => small_file::read_text(&path)
-            .map_err(|cause| Failure::local_file("read", Path::new(&path), &cause))?,
+        (None, Some(path)) => {
+            small_file::read_text(&path).map_err(Failure::cannot("read", Path::new(&path)))?
+        }
         (Some(_), Some(_)) => {
             return Err(usage(format_args!("set {name} or {name}_FILE, not both")));
         }

@@ -9,7 +9,7 @@ use crate::command::connect::ClusterArgs;
 use crate::verb::admin::nodes::mode::parse_storage_node;
 use crate::view::output::{note, print};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::words::names;
 use dfs_client::{Client, ClientError, advice};
 use dfs_core::model::refusal::Refusal;
@@ -80,10 +80,9 @@ impl AdmitArgs {
                 Ok(false) => note(format_args!("the cluster already accepts key {key}")),
                 // The cluster only learns of an unknown key when a client tries to use it.
                 Err(ClientError::Refused(Refusal::NotFound) | ClientError::NotFound { .. }) => {
-                    return Err(Failure::new(
-                        FailureKind::NotFound,
-                        format_args!("key {key} is not waiting for admission"),
-                    )
+                    return Err(Failure::not_found(format_args!(
+                        "key {key} is not waiting for admission"
+                    ))
                     .hint("use it once, or specify its certificate file or client file"));
                 }
                 Err(error) => return Err(error.into()),

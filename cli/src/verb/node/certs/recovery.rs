@@ -7,7 +7,7 @@ use crate::command::{own_client_file, runtime};
 use crate::verb::access::principal_name;
 use crate::view::output::{NOTES, note, print};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::moment::utc;
 use dfs_client::report::words::names;
 use dfs_client::{ShellCommand, advice};
@@ -151,11 +151,8 @@ impl RenewArgs {
             |world| self.cluster.client(world),
             async |_, client| {
                 client.joining().renew().await.map_err(|error| {
-                    Failure::new(
-                        FailureKind::Refused,
-                        format_args!("cannot renew the certificate: {error}"),
-                    )
-                    .hint("ask an administrator for a new invitation or client file")
+                    Failure::refused(format_args!("cannot renew the certificate: {error}"))
+                        .hint("ask an administrator for a new invitation or client file")
                 })?;
 
                 note(format_args!(
@@ -189,13 +186,10 @@ impl RotateArgs {
 
         let lagging_nodes = result?;
         if !lagging_nodes.is_empty() {
-            return Err(Failure::new(
-                FailureKind::Unavailable,
-                format_args!(
-                    "the new key is not yet used by {}, so the old one remains valid",
-                    names(&lagging_nodes)
-                ),
-            )
+            return Err(Failure::unavailable(format_args!(
+                "the new key is not yet used by {}, so the old one remains valid",
+                names(&lagging_nodes)
+            ))
             .hint(advice!("see {}, and run this again", "status")));
         }
         note(format_args!(

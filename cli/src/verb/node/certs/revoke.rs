@@ -6,7 +6,7 @@ use crate::command::connect::ClusterArgs;
 use crate::command::descent::DescentArgs;
 use crate::view::output::{NOTES, note, print};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::operation::descent;
 use dfs_client::{Client, advice};
 use dfs_core::operator::descent::Ancestor;
@@ -112,21 +112,16 @@ pub(super) fn find_public_key(
 
     if !argument.exists() {
         let message = format!("{} is neither a file nor a 32-digit key id", argument.display());
-        return Err(Failure::new(FailureKind::NotFound, message)
-            .hint(advice!("{} shows the keys", "certs list")));
+        return Err(Failure::not_found(message).hint(advice!("{} shows the keys", "certs list")));
     }
 
     let certificate = certificate::inspect(argument)?;
     if certificate.is_authority {
-        return Err(Failure::new(
-            FailureKind::Usage,
-            "the certificate authority cannot be revoked or admitted",
-        )
-        .hint("create a new one, reissue all certificates and restart all nodes"));
+        return Err(Failure::usage("the certificate authority cannot be revoked or admitted")
+            .hint("create a new one, reissue all certificates and restart all nodes"));
     }
     if certificate.domain != client.identity().domain {
-        return Err(Failure::new(
-            FailureKind::Usage,
+        return Err(Failure::usage(
             "the certificate was not issued by this cluster's certificate authority",
         )
         .hint("choose its cluster with --cluster"));

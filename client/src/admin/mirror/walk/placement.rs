@@ -80,9 +80,7 @@ impl Walk<'_> {
             let reuses_bucket =
                 !is_copy && is_versioned_bucket(&self.target, path.start, entry).await?;
             if reuses_bucket {
-                if !is_directory(&goal_entry) {
-                    return Err(MirrorError::KeptBucket);
-                }
+                is_directory(&goal_entry).ok_or(MirrorError::KeptBucket)?;
                 self.originals.reuse(goal_entry.inode(), entry.inode()).await?;
                 known_entry = None;
             } else if !is_copy {

@@ -57,10 +57,8 @@ impl PinnedParent {
     /// Fails if the directory's name no longer leads to it.
     pub(super) async fn check(&self, tree: &Tree) -> Result<(), ClientError> {
         let entry = tree.find(self.name.clone()).await?;
-        if entry.is_some_and(|entry| entry.inode() == self.inode) {
-            Ok(())
-        } else {
-            Err(ClientError::Refused(Refusal::DirectoryGone))
-        }
+        entry
+            .is_some_and(|entry| entry.inode() == self.inode)
+            .ok_or(ClientError::Refused(Refusal::DirectoryGone))
     }
 }

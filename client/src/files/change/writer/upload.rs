@@ -228,7 +228,7 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
     /// Forgets the unusable upload. Fails with `cause` unless the source is still in memory.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
         self.staged = None;
-        if self.stager.can_stage_again() { Ok(()) } else { Err(cause) }
+        self.stager.can_stage_again().ok_or(cause)
     }
 
     /// Handles a conflicting write. Only a write to a name that has become free can continue.

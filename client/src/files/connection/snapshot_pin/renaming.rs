@@ -72,35 +72,22 @@ fn snapshot_of(entries: &[ListEntry]) -> Option<CommitNumber> {
     Some(entries.first()?.in_snapshot()?.commit)
 }
 
-impl PathRequest for FindEntry {
-    fn prefix(&self) -> Option<NameBytes> {
-        prefix_of(&self.target)
-    }
+/// Implements [`PathRequest`] for requests whose only path is their `target`.
+macro_rules! by_target {
+    ($($request:ty),*) => {$(
+        impl PathRequest for $request {
+            fn prefix(&self) -> Option<NameBytes> {
+                prefix_of(&self.target)
+            }
 
-    fn rename(&mut self, renaming: Renaming<'_>) -> Result<(), InvalidName> {
-        renaming.apply_to_target(&mut self.target)
-    }
+            fn rename(&mut self, renaming: Renaming<'_>) -> Result<(), InvalidName> {
+                renaming.apply_to_target(&mut self.target)
+            }
+        }
+    )*};
 }
 
-impl PathRequest for OpenEntry {
-    fn prefix(&self) -> Option<NameBytes> {
-        prefix_of(&self.target)
-    }
-
-    fn rename(&mut self, renaming: Renaming<'_>) -> Result<(), InvalidName> {
-        renaming.apply_to_target(&mut self.target)
-    }
-}
-
-impl PathRequest for StatFile {
-    fn prefix(&self) -> Option<NameBytes> {
-        prefix_of(&self.target)
-    }
-
-    fn rename(&mut self, renaming: Renaming<'_>) -> Result<(), InvalidName> {
-        renaming.apply_to_target(&mut self.target)
-    }
-}
+by_target!(FindEntry, OpenEntry, StatFile);
 
 impl PathRequest for ListFiles {
     fn prefix(&self) -> Option<NameBytes> {

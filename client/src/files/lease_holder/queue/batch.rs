@@ -1,7 +1,7 @@
 //! Sends one batch, and applies its reply to the cache, the overlay and the delegation at once.
 
 use super::ChangeQueue;
-use crate::files::error::{ClientError, ErrorKind, Subject};
+use crate::files::error::{ClientError, ErrorKind};
 use crate::files::holder_state::queue::QueueState;
 use dfs_core::lease::delegation::{ChangeNumber, StepTicket, SubqueueBatch, SubqueueId};
 use dfs_core::lease::read_lease::{LeaseCache, OwnChange};
@@ -163,7 +163,7 @@ impl<'q> RunningBatch<'q> {
             request: EncodedRequest::new(request).enclosed(),
         };
 
-        let reply = self.queue.client().leader.ask(&envelope, Subject::Cluster).await?;
+        let reply = self.queue.client().ask_cluster(&envelope).await?;
         if let Some(header) = header {
             holder.handle_recalls(header.id, &reply.recalls);
         }

@@ -30,7 +30,7 @@ use crate::files::transfer::download::race::Arrival;
 use crate::files::transfer::memory::{MemoryBudget, MemoryPermit};
 use bytes::Bytes;
 use dfs_core::limit::{OVERLOAD_BACKOFF, PEER_BACKOFF};
-use dfs_core::types::id::{NodeId, Role};
+use dfs_core::types::id::NodeId;
 use dfs_transport::connection::allowance;
 use dfs_transport::peers::Destination;
 use futures_util::future::{AbortHandle, Abortable};
@@ -378,11 +378,7 @@ pub(super) fn read_patience(
 fn link_delay(client: &ClientContext, location: &Location) -> Duration {
     let round_trips = location.replicas.iter().filter_map(|replica| {
         let address = replica.readable?.address;
-        client.peers.round_trip(&Destination {
-            address,
-            role: Role::Storage,
-            node: Some(replica.node),
-        })
+        client.peers.round_trip(&Destination::storage(replica.node, address))
     });
 
     allowance(round_trips.min().unwrap_or_default())

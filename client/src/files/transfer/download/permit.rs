@@ -16,7 +16,7 @@ use crate::files::error::{ClientError, Subject, TransferFailure};
 use bytes::{Bytes, BytesMut};
 use dfs_core::limit::{PEER_BACKOFF, PERMIT_BYTES_MAX, PERMIT_CHUNKS_MAX};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::{NodeId, Revision, Role};
+use dfs_core::types::id::{NodeId, Revision};
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::chunk::{ReadAnswer, ReadRanges};
 use dfs_core::wire::metadata::{
@@ -266,8 +266,7 @@ async fn ask(
     RangeSupplier { address, supply, token }: &RangeSupplier,
     length: u32,
 ) -> Result<Exchange, TransferFailure> {
-    let to =
-        Destination { address: address.address, role: Role::Storage, node: Some(address.node) };
+    let to = Destination::storage(address.node, address.address);
     let request = ReadRanges {
         chunk: permitted.chunk,
         ranges: permitted.ranges.clone(),

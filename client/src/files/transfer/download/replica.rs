@@ -14,7 +14,6 @@ use bytes::{Bytes, BytesMut};
 use dfs_core::limit::{BLOCK_BYTES, LEAF_BYTES, READS_PER_REQUEST_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::checksum::{ChunkSums, Digest};
-use dfs_core::types::id::Role;
 use dfs_core::types::range::ChunkSpan;
 use dfs_core::wire::chunk::{ChunkRead, FoundBytes, ReadAnswer, ReadChunks, ReadTrailer};
 use dfs_transport::exchange::{CallError, Exchange, TransferLimits};
@@ -142,7 +141,7 @@ pub(super) async fn read_parts(
     let Replica { node, readable } = reads[0].replica;
     let address = readable.ok_or(TransferFailure::NoAddress)?.address;
     let mut transfer = ReadTransfer {
-        to: Destination { address, role: Role::Storage, node: Some(node) },
+        to: Destination::storage(node, address),
         request: ReadChunks { reads: Vec::with_capacity(reads.len()) },
         parts: Vec::with_capacity(reads.len()),
         progress,
@@ -361,9 +360,7 @@ impl UnverifiedPart {
     fn verify(self) -> Result<Bytes, TransferFailure> {
         let UnverifiedPart { target, bytes, siblings, sums } = self;
         let offset = target.leaves().offset;
-        if !sums.are_leaves_at(offset, &bytes, &siblings) {
-            return Err(TransferFailure::WrongBytes);
-        }
+        sums.are_leaves_at(offset, &bytes, &siblings).ok_or(TransferFailure::WrongBytes)?;
 
         let start = (target.part.offset - offset) as usize;
         Ok(bytes.slice(start..start + target.part.length as usize))

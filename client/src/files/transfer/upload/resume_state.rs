@@ -13,7 +13,7 @@ use crate::files::error::{ClientError, Subject};
 use dfs_core::limit::{LOCATE_PAGE_MAX, REPORT_GROUPS_MAX};
 use dfs_core::transfer::resume;
 use dfs_core::types::checksum::Digest;
-use dfs_core::types::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, Role, UploadNonce};
+use dfs_core::types::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, UploadNonce};
 use dfs_core::types::mask::ChunkMask;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::NodeAddress;
@@ -265,7 +265,7 @@ async fn ask_node(
     node: NodeAddress,
     requests: Vec<HeldChunks>,
 ) -> Vec<NodeChunks> {
-    let to = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
+    let to = Destination::storage(node.node, node.address);
     let mut lists = Vec::new();
 
     for request in requests {

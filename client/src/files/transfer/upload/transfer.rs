@@ -16,7 +16,7 @@ use crate::files::connection::flow::{Admission, Pacer};
 use crate::files::error::TransferFailure;
 use dfs_core::limit::{EAGER_CHUNK_BYTES_MAX, STALLS_PER_SILENCE};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::{NodeId, Role};
+use dfs_core::types::id::NodeId;
 use dfs_core::wire::chunk::{ChunkWritten, WriteAnswer, WriteChunk, WriteReply, WriteTrailer};
 use dfs_core::wire::metadata::GroupPlacement;
 use dfs_transport::exchange::{CallError, Exchange, SendHalf, TransferLimits};
@@ -94,8 +94,7 @@ async fn attempt(
 ) -> Result<ChunkWritten, TransferFailure> {
     let primary = write.primary;
     let stall = STALLS_PER_SILENCE * client.settings.stall_timeout;
-    let to =
-        Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
+    let to = Destination::storage(primary.node, primary.address);
     let patience_ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
     let request = WriteChunk { patience_ms, ..write.request.clone() };
     let exchange = client

@@ -165,7 +165,7 @@ impl<'f> Identities<'f> {
                 !is_used || self.grantees.contains(&principal)
             }
         };
-        if is_acceptable { Ok(()) } else { Err(SetupConflict::NameTaken(user.to_owned())) }
+        is_acceptable.ok_or_else(|| SetupConflict::NameTaken(user.to_owned()))
     }
 
     /// Checks that a user or group of the source may get rights in the tree.
@@ -196,11 +196,8 @@ impl<'f> Identities<'f> {
         let records = self.related_to(&subject);
         let is_agreed = records.iter().all(|record| record.agrees(&subject, item, action));
 
-        if is_agreed && !self.has_rights_elsewhere(&subject) {
-            Ok(())
-        } else {
-            Err(SetupConflict::RightsElsewhere(subject))
-        }
+        (is_agreed && !self.has_rights_elsewhere(&subject))
+            .ok_or(SetupConflict::RightsElsewhere(subject))
     }
 
     /// Returns true if a change of the item also affects a related tree.

@@ -80,6 +80,21 @@ pub(in crate::operation) struct AclHeaders<'a> {
     pub write_acp: Option<&'a str>,
 }
 
+/// Borrows the [`AclHeaders`] of a request. The inputs share the fields, but no trait.
+macro_rules! acl_headers {
+    ($input:expr) => {
+        AclHeaders {
+            canned: $input.acl.as_ref().map(|acl| acl.as_str()),
+            full_control: $input.grant_full_control.as_deref(),
+            read: $input.grant_read.as_deref(),
+            read_acp: $input.grant_read_acp.as_deref(),
+            write: $input.grant_write.as_deref(),
+            write_acp: $input.grant_write_acp.as_deref(),
+        }
+    };
+}
+pub(in crate::operation) use acl_headers;
+
 impl<'a> AclHeaders<'a> {
     /// Returns true if there is a grant header.
     pub(super) fn has_grants(self) -> bool {

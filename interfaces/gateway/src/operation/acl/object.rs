@@ -3,7 +3,7 @@
 //! An object has no ACL of its own. Reading it describes the access that already applies, and
 //! setting it succeeds only if that would change nothing.
 
-use super::{AclHeaders, AclKind, acl_in_body, grant, owner, parse_document};
+use super::{AclHeaders, AclKind, acl_headers, acl_in_body, grant, owner, parse_document};
 use crate::context::Context;
 use crate::error;
 use crate::operation::key;
@@ -36,14 +36,7 @@ pub(in crate::operation) async fn put_object_acl(
 ) -> S3Result<S3Response<dto::PutObjectAclOutput>> {
     let context = Context::of(&request)?;
     let input = &request.input;
-    let headers = AclHeaders {
-        canned: input.acl.as_ref().map(|acl| acl.as_str()),
-        full_control: input.grant_full_control.as_deref(),
-        read: input.grant_read.as_deref(),
-        read_acp: input.grant_read_acp.as_deref(),
-        write: input.grant_write.as_deref(),
-        write_acp: input.grant_write_acp.as_deref(),
-    };
+    let headers = acl_headers!(input);
 
     // Open the object only to check that it exists and is readable.
     let object = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());

@@ -163,7 +163,7 @@ impl PendingCommit<'_> {
         let is_truncated = base.as_ref().is_some_and(|base| current.size < base.info.size);
         let current = FileRevision::new(current.clone());
         let comparison = Box::pin(context.client.is_untouched(&current, base.as_deref(), &spans));
-        if !is_truncated && comparison.await? { Ok(()) } else { Err(WriteBackError::Superseded) }
+        (!is_truncated && comparison.await?).ok_or(WriteBackError::Superseded)
     }
 
     /// Makes a file's new version inherit the mode and the owner of the version that it replaces.

@@ -4,7 +4,7 @@
 //! check needs no stored copy.
 
 use super::runner::Runner;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use std::fs;
@@ -93,13 +93,11 @@ impl FileSet {
         let write_file = move |number| {
             let path = root.join(self.path(number));
             if let Some(directory) = path.parent().filter(|parent| *parent != last_directory) {
-                fs::create_dir_all(directory)
-                    .map_err(|cause| Failure::local_file("create", directory, &cause))?;
+                fs::create_dir_all(directory).map_err(Failure::cannot("create", directory))?;
                 last_directory = directory.to_owned();
             }
 
-            fs::write(&path, self.contents(number))
-                .map_err(|cause| Failure::local_file("write", &path, &cause))
+            fs::write(&path, self.contents(number)).map_err(Failure::cannot("write", &path))
         };
         runner.for_each(0..self.count, write_file).await
     }
@@ -112,9 +110,8 @@ impl FileSet {
     /// Reads one file, and fails if it is missing or has wrong contents. Blocks.
     pub fn verify_file(self, root: &Path, number: u32) -> Result<(), Failure> {
         let path = root.join(self.path(number));
-        let contents =
-            fs::read(&path).map_err(|cause| Failure::local_file("read", &path, &cause))?;
-        if contents == self.contents(number) { Ok(()) } else { Err(wrong_contents(&path)) }
+        let contents = fs::read(&path).map_err(Failure::cannot("read", &path))?;
+        (contents == self.contents(number)).ok_or_else(|| wrong_contents(&path))
     }
 }
 
@@ -143,5 +140,5 @@ pub fn shuffled(count: u32) -> Vec<u32> {
 
 /// The failure of a check that read other bytes than were written.
 pub fn wrong_contents(path: &Path) -> Failure {
-    Failure::new(FailureKind::Integrity, format_args!("{} has the wrong contents", path.display()))
+    Failure::integrity(format_args!("{} has the wrong contents", path.display()))
 }

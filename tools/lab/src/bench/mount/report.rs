@@ -2,7 +2,7 @@
 
 use super::Workload;
 use crate::table::{LayOut, Table};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::Duration;
@@ -130,12 +130,12 @@ impl MountBenchReport {
         let names: Vec<_> = failures.map(|result| result.work).collect();
         if !names.is_empty() {
             let message = format!("failed workloads: {}", names.join(", "));
-            return Err(Failure::new(FailureKind::Other, message));
+            return Err(Failure::other(message));
         }
 
         if !self.leftovers.is_empty() {
             let message = format!("test files are left in {}", self.leftovers.join(" and "));
-            return Err(Failure::new(FailureKind::Other, message).hint("delete them by hand"));
+            return Err(Failure::other(message).hint("delete them by hand"));
         }
         Ok(())
     }

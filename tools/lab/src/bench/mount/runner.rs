@@ -1,7 +1,7 @@
 //! Runs programs and blocking file operations for `bench mount`, and stops them after a signal.
 
 use dfs_client::World;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::local_file::blocking;
 use rustix::fs::{Access, access};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -118,7 +118,7 @@ impl Runner {
             let errors = String::from_utf8_lossy(&output.stderr);
             let reason = errors.lines().next().unwrap_or("no message");
             let message = format!("{} ({}): {reason}", program.display(), output.status);
-            return Err(Failure::new(FailureKind::Other, message));
+            return Err(Failure::other(message));
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
@@ -132,10 +132,10 @@ impl Runner {
         // Keep standard output free for the results.
         let script = format!("exec >&2; {script}");
         let status = Command::new("/bin/sh").args(["-c", &script]).status().await;
-        let status = status.map_err(|cause| Failure::local_file("run", Path::new("sh"), &cause))?;
+        let status = status.map_err(Failure::cannot("run", Path::new("sh")))?;
         if !status.success() {
             let message = format!("the --remount command failed ({status})");
-            return Err(Failure::new(FailureKind::Other, message));
+            return Err(Failure::other(message));
         }
         Ok(())
     }

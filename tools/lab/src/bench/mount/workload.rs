@@ -4,7 +4,7 @@ use super::file_set::{BLOCK_BYTES, FileKind, TODO_INTERVAL, shuffled, text, wron
 use super::report::Timing;
 use super::runner::{command, git};
 use super::workspace::{Fixture, Workspace};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use futures_util::future::join_all;
 use std::fmt::Debug;
 use std::fs::{self, File};
@@ -218,7 +218,7 @@ async fn remove(workspace: &mut Workspace<'_>) -> Result<Timing, Failure> {
     let timing = workspace.time_write(runner.run(rm.arg(&tree))).await?;
 
     if runner.on_path("look up", &tree, Path::try_exists).await? {
-        return Err(Failure::new(FailureKind::Integrity, "the deleted tree still exists"));
+        return Err(Failure::integrity("the deleted tree still exists"));
     }
     Ok(timing)
 }
@@ -319,8 +319,8 @@ async fn random_read(workspace: &mut Workspace<'_>) -> Result<Timing, Failure> {
 
         let read_block = move |number: u32| {
             file.read_exact_at(&mut block, u64::from(number) * BLOCK_BYTES as u64)
-                .map_err(|cause| Failure::local_file("read", &path, &cause))?;
-            if block == text(number, BLOCK_BYTES) { Ok(()) } else { Err(wrong_contents(&path)) }
+                .map_err(Failure::cannot("read", &path))?;
+            (block == text(number, BLOCK_BYTES)).ok_or_else(|| wrong_contents(&path))
         };
         runner.for_each(blocks.clone(), read_block).await
     };
@@ -338,5 +338,5 @@ fn check<T: PartialEq + Debug>(subject: &str, actual: T, expected: T) -> Result<
         return Ok(());
     }
     let message = format!("expected {expected:?} as {subject}, but got {actual:?}");
-    Err(Failure::new(FailureKind::Integrity, message))
+    Err(Failure::integrity(message))
 }

@@ -191,8 +191,7 @@ impl<'b> Workspace<'b> {
     async fn write_large_file(&self, path: PathBuf) -> Result<(), Failure> {
         let mut file = self.runner.on_path("create", &path, |path| File::create(path)).await?;
         let write_block = move |number| {
-            file.write_all(&text(number, BLOCK_BYTES))
-                .map_err(|cause| Failure::local_file("write", &path, &cause))
+            file.write_all(&text(number, BLOCK_BYTES)).map_err(Failure::cannot("write", &path))
         };
         self.runner.for_each(0..self.large_file_blocks(), write_block).await
     }

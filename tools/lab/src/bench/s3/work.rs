@@ -59,7 +59,7 @@ impl<'a> S3Bench<'a> {
         notes: Notes,
     ) -> Result<S3Bench<'a>, Failure> {
         let pid = s3.gateway.pid.ok_or_else(|| {
-            Failure::new(FailureKind::Unavailable, "no gateway is running")
+            Failure::unavailable("no gateway is running")
                 .hint(advice!("start it with {}", "cluster up -d"))
         })?;
 
@@ -224,10 +224,9 @@ impl<'a> S3Bench<'a> {
 
             match rest {
                 Some([]) => Ok(size),
-                _ => Err(Failure::new(
-                    FailureKind::Integrity,
-                    format_args!("the gateway returned different data for {key}"),
-                )),
+                _ => Err(Failure::integrity(format_args!(
+                    "the gateway returned different data for {key}"
+                ))),
             }
         })
         .await
@@ -252,10 +251,9 @@ impl<'a> S3Bench<'a> {
             .and_then(|count| count.parse::<u64>().ok())
         {
             Some(count) if page_keys == count => Ok(0),
-            _ => Err(Failure::new(
-                FailureKind::Other,
-                format_args!("a page of the listing does not have {page_keys} keys"),
-            )),
+            _ => Err(Failure::other(format_args!(
+                "a page of the listing does not have {page_keys} keys"
+            ))),
         }
     }
 
@@ -266,12 +264,7 @@ impl<'a> S3Bench<'a> {
         self.notes.tell(format_args!("copying {} parts", self.plan.parts));
         // Extracts the text of an XML element from a response.
         let element = |response: Response, name: &str| {
-            let missing = || {
-                Failure::new(
-                    FailureKind::Other,
-                    format_args!("the gateway's response has no {name}"),
-                )
-            };
+            let missing = || Failure::other(format_args!("the gateway's response has no {name}"));
             response.element(name).map(str::to_owned).ok_or_else(missing)
         };
 

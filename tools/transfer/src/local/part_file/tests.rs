@@ -1,6 +1,7 @@
 use super::*;
 use crate::preservation::Fidelity;
-use dfs_client::sample::{file_info, names};
+use crate::sample::{file_info, names};
+use dfs_client::failure::FailureKind;
 use dfs_core::types::id::CommitNumber;
 use dfs_core::types::unit::ChunkSize;
 use dfs_transport::world::World;

@@ -3,7 +3,7 @@
 use crate::command::build;
 use crate::view::output::{note, print};
 use crate::view::table::Table;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_client::report::moment::utc;
 use dfs_core::types::unit::ByteCount;
 use dfs_nodes::{BackupDefect, BackupSource, RestoreProgress, find_backup, list_backups};
@@ -60,13 +60,13 @@ pub fn list_restore_points(path: &Path) -> Result<(), Failure> {
     }
 
     // Open all files first, because a running storage node renames the newest.
-    let files = list_backups(path).map_err(|cause| Failure::local_file("read", path, &cause))?;
+    let files = list_backups(path).map_err(Failure::cannot("read", path))?;
     let backups = files.iter().map(|file| open(file, None)).collect::<Result<Vec<_>, _>>()?;
 
     let mut table = Table::new(["LOG ENTRY", "TIME (UTC)", "FILE"]);
     for (file, backup) in files.iter().zip(backups) {
         let outcome = backup.check(build::current().levels);
-        match outcome.map_err(|cause| Failure::local_file("read", file, &cause))? {
+        match outcome.map_err(Failure::cannot("read", file))? {
             Ok(content) => {
                 if content.ignored_bytes > 0 {
                     note(format_args!(
@@ -93,6 +93,5 @@ pub fn list_restore_points(path: &Path) -> Result<(), Failure> {
     if defects.is_empty() {
         return Ok(());
     }
-    Err(Failure::new(FailureKind::Other, defects.join("; "))
-        .hint("check the backups on the other storage nodes"))
+    Err(Failure::other(defects.join("; ")).hint("check the backups on the other storage nodes"))
 }

@@ -3,7 +3,7 @@
 use crate::view::output::{note, print};
 use crate::view::table::Table;
 use dfs_client::ShellCommand;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::Failure;
 use dfs_core::operator::survey::{Candidate, Doubt, Survey};
 use std::io;
 
@@ -54,7 +54,7 @@ pub fn ask(doubt: Doubt, survey: &Survey) -> Option<String> {
 /// Returns the refusal, with the command that recovers the best candidate.
 pub fn refusal(doubt: Doubt, survey: &Survey) -> Failure {
     let Some(best) = survey.candidates.iter().find(|candidate| candidate.is_usable) else {
-        return Failure::new(FailureKind::Refused, doubt)
+        return Failure::refused(doubt)
             .hint("specify a backup file with --from, or an intact part with --until");
     };
     let is_older = survey.has_newer_than(best.backup.id);
@@ -82,7 +82,7 @@ pub fn refusal(doubt: Doubt, survey: &Survey) -> Failure {
 
     let flag = if is_older { "--allow-older" } else { "" };
     let command = command_without_choice().option("--from", name(best)).words(flag);
-    Failure::new(FailureKind::Refused, format_args!("{doubt}{risk}"))
+    Failure::refused(format_args!("{doubt}{risk}"))
         .hint(format!("{advice}{caution}, run: {command}"))
 }
 

@@ -2,7 +2,7 @@
 
 use super::table::{CacheTable, Purpose};
 use crate::files::connection::ClientContext;
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::ClientError;
 use crate::files::transfer::download::locations::Locations;
 use crate::files::transfer::download::plan::BlobRead;
 use crate::files::transfer::download::target::ReadTarget;
@@ -144,7 +144,7 @@ impl LocationCache {
         let keys = blobs.iter().copied().map(key_of).collect();
         let _fetch = self.pages.begin_fetch(keys, Purpose::Prefetch);
         let request = LocateBlobs { blobs };
-        let reply = match Box::pin(client.leader.ask(&request, Subject::Cluster)).await {
+        let reply = match Box::pin(client.ask_cluster(&request)).await {
             // The request for one blob alone reports the refusal, if it applies to that blob.
             Err(ClientError::Refused(_)) => return Ok(()),
             reply => reply?,

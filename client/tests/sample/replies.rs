@@ -1,8 +1,10 @@
-//! Sample cluster replies and other test helpers, for this crate and its dependents.
+//! Sample cluster replies and other test helpers.
+//!
+//! This crate and its dependents include this file with `#[path]`, so it uses only public items.
 
-#![allow(missing_docs)]
+#![allow(dead_code, reason = "each crate uses only some of the samples")]
 
-use crate::admin::cluster::NodeReport;
+use dfs_client::NodeReport;
 use dfs_core::format::build::{Build, GitCommit, Version};
 use dfs_core::model::{HealthCause, HealthChange};
 use dfs_core::placement::capacity::UsableSpace;

@@ -335,6 +335,37 @@ fn the_modules_of_core_import_only_from_those_above_them_in_its_table() {
 }
 
 #[test]
+fn no_type_has_methods_in_more_than_twelve_files() {
+    let mut files_by_type: BTreeMap<(String, String), BTreeSet<_>> = BTreeMap::new();
+
+    for package in metadata()["packages"].as_array().expect("packages") {
+        let manifest = Path::new(package["manifest_path"].as_str().expect("a path"));
+        let mut paths = vec![manifest.with_file_name("src")];
+        while let Some(path) = paths.pop() {
+            if let Ok(entries) = std::fs::read_dir(&path) {
+                paths.extend(entries.map(|entry| entry.expect("an entry").path()));
+                continue;
+            }
+
+            // The root package has no such folder, and some files are images.
+            let source = std::fs::read_to_string(&path).unwrap_or_default();
+            let blocks = source.lines().filter(|line| line.starts_with("impl"));
+            for line in blocks.filter(|line| !line.contains(" for ")) {
+                // Skip the parameters of `impl<T>`.
+                let rest = line.strip_prefix("impl ").or(line.split("> ").nth(1)).unwrap_or(line);
+                let name = rest.split(['<', ' ']).next().unwrap_or_default();
+                let key = (package["name"].to_string(), name.to_owned());
+                files_by_type.entry(key).or_default().insert(path.clone());
+            }
+        }
+    }
+
+    assert!(files_by_type.values().any(|files| files.len() > 1));
+    files_by_type.retain(|_, files| files.len() > 12);
+    assert!(files_by_type.is_empty(), "{files_by_type:#?}");
+}
+
+#[test]
 fn the_libraries_of_the_command_line_do_not_print() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     for folder in [

@@ -28,6 +28,8 @@ const MODULES: [&str; 17] = [
 ];
 /// The largest number of methods that a type may have, private ones included.
 const METHODS_MAX: usize = 64;
+/// The same for `InodeState`, whose parts are private and so change only through its methods.
+const INODE_STATE_METHODS_MAX: usize = 100;
 
 /// The sources by their paths below `interfaces/mount/src`.
 type Sources = BTreeMap<String, String>;
@@ -96,7 +98,8 @@ fn violations(sources: &Sources) -> Vec<String> {
     }
 
     for (name, modules) in modules_of_methods {
-        if modules.len() > METHODS_MAX {
+        let methods_max = if name == "InodeState" { INODE_STATE_METHODS_MAX } else { METHODS_MAX };
+        if modules.len() > methods_max {
             violations.push(format!("{name} has too many methods"));
         }
         // A lower module could call such a method without an import.

@@ -157,7 +157,7 @@ mod tests {
             refusal(7),
             "it has format level 7, but this build supports levels 5 to 6; install a newer release"
         );
-        assert!(refusal(4).contains("upgrade finalize"));
+        assert!(refusal(4).contains("finalize the upgrade"));
         assert!(refusal(3).contains("copy the files through a mount"));
     }
 }

@@ -54,7 +54,7 @@ fn users_help_themselves_from_the_snapshots_in_a_mount() {
             "mv $S t/x" "chmod 777 $S/s/d" "setfacl -m u:1:r $S/s/b" "ln -s a $S/s/x" "truncate -s 0 $S/s/big" "flock -x $S/s/b true"; do fails Read-only $change </dev/null; done
         fails cross-device ln $S/s/b t/linked
         cp -a $S/s copied; describe copied | diff $LOCAL/before -; cp $S/s/big t/big; cmp t/big copied/big
-        exec 3< $S/s/db; cd $S/s/d; $DFS snapshot delete $PREFIX/t s; $DFS snapshot create $PREFIX/t s; soon eval '! ls 2>/dev/null'; fails Stale cat a; cd $ROOT
+        exec 3< $S/s/db; cd $S/s/d; $DFS snapshot delete $PREFIX/t s; $DFS snapshot create $PREFIX/t s; soon eval '! ls 2>/dev/null'; soon eval '! cat a'; fails Stale cat a; cd $ROOT
         soon grep -q new $S/s/b; soon eval '! stat -L /dev/fd/3'; exec 3<&-"#;
 
     let mounted = Mounted::shared();

@@ -53,3 +53,18 @@ pub fn explain_refusal(refusal: &Refusal) -> Advice {
     };
     advice!("{refusal}; {}", step)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::model::ExternalIdentity;
+
+    #[test]
+    fn a_refusal_quotes_the_subject_for_a_shell() {
+        let identity = ExternalIdentity { issuer: "issuer".into(), subject: "$(id)".into() };
+        let refusal = SignOnRefusal::NameTaken { user: "alice".into(), identity: identity.into() };
+
+        let message = explain_refusal(&refusal.into()).to_string();
+        assert!(message.ends_with("--issuer issuer --subject '$(id)'`"), "{message}");
+    }
+}

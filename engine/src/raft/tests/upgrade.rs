@@ -95,5 +95,5 @@ async fn a_build_exits_instead_of_applying_an_entry_of_a_dropped_level() {
         }
         Err(error) => error.to_string(),
     };
-    assert!(failure.contains("upgrade finalize"), "{failure}");
+    assert!(failure.contains("finalize the upgrade"), "{failure}");
 }

@@ -163,12 +163,6 @@ fn a_name_that_a_person_chose_is_not_given_to_anybody_else() {
 }
 
 #[test]
-fn a_refusal_quotes_the_subject_for_a_shell() {
-    let message = sign_in(&mut with_provider(), "$(id)", "alice", &[]).unwrap_err().to_string();
-    assert!(message.ends_with(&format!("--issuer {ISSUER} --subject '$(id)'`")), "{message}");
-}
-
-#[test]
 fn a_person_stays_out_after_a_recovery_that_loses_their_user() {
     let blocks: [fn(&mut Machine); 2] = [
         |machine| machine.once(RemoveUser { name: "late".into() }).unwrap(),

@@ -95,7 +95,7 @@ pub use files::commit::{CommitTries, ContentCache, Preserve, Replace, StagedUplo
 pub use files::connection::leader_share::LeaderShare;
 pub use files::connection::threads::ThreadTraffic;
 pub use files::connection::waiter::Waiter;
-pub use files::error::{ClientError, ErrorKind, SourceChanged, TransferFailure, explain_refusal};
+pub use files::error::{ClientError, ErrorKind, SourceChanged, TransferFailure};
 pub use files::holder_state::{ChangeObserver, DeferredChange, LostChange};
 pub use files::lease_holder::{ChangeQueue, LeaseHolder, QueueSlot};
 pub use files::object::Objects;

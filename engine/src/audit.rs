@@ -115,7 +115,7 @@ pub fn record_refusal(caller: &Caller, key_user: Option<&str>, request: &str, re
             gateway,
             outcome = "refused",
             request,
-            reason = %refusal
+            reason = %dfs_transport::refusal::explain_refusal(refusal)
         );
     }
 }

@@ -27,6 +27,7 @@ pub use crate::peers::unreachable::{CertificateFault, UnreachableReason};
 use crate::connection::PeerConnection;
 use crate::encoded::{EncodedMessage, MessageEncoder, ReceivedMessage};
 use crate::frame::FrameKind;
+use crate::refusal::explain_refusal;
 use bytes::Bytes;
 use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
@@ -54,8 +55,8 @@ pub(crate) type BiStream = (quinn::SendStream, quinn::RecvStream);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The peer refused the request, for the contained reason.
-    #[error(transparent)]
-    Refused(#[from] Refusal),
+    #[error("{}", explain_refusal(.0))]
+    Refused(Refusal),
     /// There is no connection to the peer. The request was not sent.
     #[error(transparent)]
     Unreachable(#[from] UnreachableReason),
@@ -70,6 +71,13 @@ pub enum CallError {
     /// The peer may have executed the request. A retry uses the ordinary connection.
     #[error("the path is not suitable for large packets")]
     Rerouted,
+}
+
+// With `#[from]`, the refusal would also be the error's source, and be printed twice.
+impl From<Refusal> for CallError {
+    fn from(refusal: Refusal) -> CallError {
+        CallError::Refused(refusal)
+    }
 }
 
 impl CallError {

@@ -25,6 +25,7 @@ pub mod key;
 pub mod leader;
 pub mod lock;
 pub mod peers;
+pub mod refusal;
 pub mod renewal;
 pub mod share;
 pub mod small_file;

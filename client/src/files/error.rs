@@ -2,10 +2,6 @@
 //!
 //! Each message is one line that says what is wrong. [`ErrorKind`] says what the caller can do.
 
-mod refusal;
-
-pub use refusal::explain_refusal;
-
 use crate::files::cluster::ClusterFileError;
 use dfs_core::health::maintenance::MaintenanceRisk;
 use dfs_core::limit::{EDITED_FILE_BYTES_MAX, STANDSTILL_ENDS_CONNECTIONS_MS};
@@ -25,6 +21,7 @@ use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::BindError;
 use dfs_transport::exchange::{CallError, UnreachableReason};
 use dfs_transport::identity::IdentityError;
+use dfs_transport::refusal::explain_refusal;
 use dfs_transport::world::{Killed, Stopwatch};
 use std::io;
 use std::sync::Arc;

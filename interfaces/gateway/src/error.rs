@@ -8,12 +8,13 @@
 //! goes to the log.
 
 use crate::overload::slow_down;
-use dfs_client::{ClientError, TransferFailure, advice, explain_refusal};
+use dfs_client::{ClientError, TransferFailure, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::InvalidName;
 use dfs_core::wire::metadata::{BucketRefusal, SignOnRefusal, SnapshotRefusal};
 use dfs_core::wire::problem::GatewayLimit;
 use dfs_transport::exchange::CallError;
+use dfs_transport::refusal::explain_refusal;
 use http::StatusCode;
 use s3s::{S3Error, S3ErrorCode, s3_error};
 use std::fmt::Display;

@@ -23,10 +23,11 @@ mod shape;
 mod stop;
 
 use crate::launcher::missing::Start;
-use dfs_client::{Client, ClientSettings, advice, explain_refusal};
+use dfs_client::{Client, ClientSettings, advice};
 use dfs_machine::local::{Process, log_file};
 use dfs_machine::system::Linux;
 use dfs_machine::{Program, format};
+use dfs_transport::refusal::explain_refusal;
 pub use gateway::{DEV_USER, DevSecrets, LocalS3};
 pub use layout::Layout;
 pub use port::PortReservations;

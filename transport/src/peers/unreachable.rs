@@ -119,7 +119,7 @@ pub enum UnreachableReason {
     /// One side refused the other's hello, the first message on a connection.
     ///
     /// The two may belong to different clusters or have incompatible versions.
-    #[error("connection refused: {0}")]
+    #[error("connection refused: {}", crate::refusal::explain_refusal(.0))]
     Hello(Refusal),
 }
 

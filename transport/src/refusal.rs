@@ -1,7 +1,7 @@
 //! The text of a refusal, with the command that ends it.
 //!
 //! These refusals also appear where no hint does: in logs, in S3 errors, and in the lines of a
-//! transfer. The advice for all others is in the layer `operator`.
+//! transfer. The advice for all others is in the client's layer `operator`.
 
 use dfs_core::advice;
 use dfs_core::model::refusal::Refusal;

@@ -573,6 +573,25 @@ fn a_repeated_copy_is_never_more_open_than_its_source() {
 }
 
 #[test]
+fn a_hard_link_that_becomes_a_separate_file_is_reported() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    user.write("tree/a", "linked");
+    fs::create_dir(user.path("tree/limited")).unwrap();
+    for name in ["tree/b", "tree/limited/c"] {
+        fs::hard_link(user.path("tree/a"), user.path(name)).unwrap();
+    }
+    user.run("mkdir -p split-links/limited").succeeds();
+    user.run("quota split-links/limited --bytes 1G").succeeds();
+
+    // Only `c` is across the quota's boundary. A later run reports it again.
+    let stderr = user.run("sync tree dfs:split-links").succeeds().stderr;
+    assert!(stderr.contains("left out: hard links of 1 path;"), "{stderr}");
+    let stdout = user.run("sync --json tree dfs:split-links").succeeds().stdout;
+    assert!(stdout.contains(r#""hard_links":1"#), "{stdout}");
+}
+
+#[test]
 fn syncs_in_both_directions_stop_comparing_equal_files() {
     let cluster = Cluster::shared();
     let user = User::of(&cluster);

@@ -6,8 +6,15 @@ use dfs_client::report::Omissions;
 
 /// Prints a line for each remedy. `is_archive` is true if the command had `--archive`.
 pub fn note_omissions(omissions: Omissions, is_archive: bool) {
-    let Omissions { owners, acls, extended_attributes, privileges, directory_modes, unsupported } =
-        omissions;
+    let Omissions {
+        owners,
+        acls,
+        extended_attributes,
+        privileges,
+        directory_modes,
+        unsupported,
+        hard_links,
+    } = omissions;
 
     note_left_out(
         &[("owners", owners), ("ACLs", acls), ("extended attributes", extended_attributes)],
@@ -20,6 +27,10 @@ pub fn note_omissions(omissions: Omissions, is_archive: bool) {
     note_left_out(
         &[("unsupported attributes", unsupported)],
         "only POSIX ACLs, user.*, security.* and trusted.* with UTF-8 names can be kept",
+    );
+    note_left_out(
+        &[("hard links", hard_links)],
+        "the target could not link them, and has separate files",
     );
 
     if directory_modes > 0 {

@@ -445,6 +445,7 @@ impl Preservation {
             privileges: (lacks_set_id || lacks(is_privileged_attribute)).into(),
             directory_modes: copy.is_more_open_than(source).into(),
             unsupported: source.has_unsupported.into(),
+            hard_links: 0,
         }
     }
 }

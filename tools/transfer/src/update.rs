@@ -6,7 +6,7 @@
 use crate::contents::StoredFile;
 use crate::entry::{FileIdentity, FileNode, Origin};
 use crate::local::hard_link::HardLinks;
-use crate::observer::{Outcome, Transferred};
+use crate::observer::{Event, Outcome, Transferred};
 use crate::parents::ImplicitDirectories;
 use crate::plan::{FileChange, FileStep};
 use crate::preservation::Preservation;
@@ -18,6 +18,7 @@ use crate::upload::{UploadMemory, UploadOptions, Uploader};
 use crate::{Goal, Transfer, contents};
 use dfs_client::failure::{Failure, FailureKind, check_copy, of_upload};
 use dfs_client::local_file::{Links, blocking};
+use dfs_client::report::Omissions;
 use dfs_client::{
     ClientError, DownloadRequest, Preserve, Progress, Replace, TransferMemory, UploadRequest,
 };
@@ -289,7 +290,7 @@ impl<'a> FileUpdates<'a> {
             }
         }
 
-        match change {
+        let update = match change {
             FileChange::Nothing => {
                 if !is_dry_run {
                     self.record_comparison(step).await;
@@ -305,7 +306,13 @@ impl<'a> FileUpdates<'a> {
             FileChange::Copy if step.source.is_lost => Err(lost_source(&stored(&step.source).name)),
             FileChange::Copy if is_dry_run => Ok(FileUpdate::new(None, Outcome::Copied)),
             FileChange::Copy => self.copy(step, progress).await,
+        }?;
+
+        if first.is_some() {
+            let omissions = Omissions { hard_links: 1, ..Omissions::default() };
+            self.transfer.observer.report(Event::Omitted(omissions));
         }
+        Ok(update)
     }
 
     /// Raises the ctime of a target that was compared because of its source's later ctime.

@@ -80,4 +80,6 @@ pub struct Omissions {
     pub directory_modes: u64,
     /// Entries with extended attributes that no option can preserve, such as NFSv4 ACLs.
     pub unsupported: u64,
+    /// Names that are hard links in the source, but separate files in the target.
+    pub hard_links: u64,
 }

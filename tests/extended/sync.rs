@@ -1,7 +1,9 @@
 //! Tests `sync`, and `copy` with paths such as `dfs:photos`.
 
 use dfs_client::failure::FailureKind;
+use dfs_client::local_file::set_modified_at;
 use dfs_client::{Client, FileName};
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileOwner, ListEntry};
 use dfs_tests::cluster::{Cluster, CommandResult, add_user, bytes, wait_until};
 use dfs_tests::fault::flip_bits;
@@ -630,6 +632,61 @@ fn a_swapped_source_with_fixed_times_is_copied() {
         user.run(&format!("mv fixed-times/{from} fixed-times/{to}")).succeeds();
     }
     assert_eq!(routes.map(|route| user.changes(route)), ["copy version"; 3]);
+}
+
+#[test]
+fn another_tree_with_the_same_fixed_times_is_copied_and_then_trusted() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    for name in ["one", "two"] {
+        user.write(&format!("{name}/file"), name);
+        symlink(name, user.path(&format!("{name}/link"))).unwrap();
+        for entry in ["file", "link"] {
+            set_modified_at(&user.path(name).join(entry), FileTime(1_000_000_000));
+        }
+        user.changes(&format!("{name} dfs:other-tree/{name}"));
+    }
+
+    for (source, target) in [("", "dfs:other-tree/up"), ("dfs:other-tree/", "down")] {
+        let sync = |name: &str| user.changes(&format!("{source}{name} {target}"));
+        sync("one");
+        assert_eq!(["two", "two"].map(sync), ["copy file, copy link", ""]);
+    }
+    user.run("put -r one -n other-tree/put").succeeds();
+    user.run("put -r --overwrite two -n other-tree/put").succeeds();
+    assert_eq!(cluster.get("other-tree/put/file"), b"two");
+
+    // Each comparison ends with a new stamp, which would change the ctime.
+    let ctimes = || {
+        user.changes("two dfs:other-tree/up");
+        user.changes("dfs:other-tree/two down");
+        let local = user.path("down/file").metadata().unwrap();
+        let stored = user.run("stat --json other-tree/up/file").succeeds().stdout;
+        (local.ctime(), local.ctime_nsec(), stored)
+    };
+    assert_eq!(ctimes(), ctimes());
+}
+
+#[test]
+fn a_local_target_that_was_edited_is_copied_although_its_time_was_restored() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    cluster.put("edited-target/file", b"old");
+    user.changes("dfs:edited-target copy");
+
+    let file = fs::File::options().write(true).open(user.path("copy/file")).unwrap();
+    let before = file.metadata().unwrap();
+    // A stamp does not show an edit within a few milliseconds.
+    wait_until("the ctime has risen", || {
+        user.write("copy/file", "new");
+        file.set_modified(before.modified().unwrap()).unwrap();
+        let after = file.metadata().unwrap();
+        let seconds = after.ctime() - before.ctime();
+        seconds * 1_000_000_000 + after.ctime_nsec() - before.ctime_nsec() > 10_000_000
+    });
+
+    assert_eq!(user.changes("dfs:edited-target copy"), "copy file");
+    assert_eq!(user.read("copy/file"), "old");
 }
 
 #[test]

@@ -65,8 +65,8 @@ pub async fn equals_local(
 
 /// Returns true if two files in one cluster use the same chunks.
 ///
-/// Files with different chunks are not compared further, because a copy within a cluster is cheaper
-/// than reading them.
+/// Files with different chunks are rarely worth comparing further, because a copy within a cluster
+/// is cheaper than reading them.
 pub async fn share_chunks(
     client: &Client,
     one: &FileInfo,
@@ -80,7 +80,7 @@ pub async fn share_chunks(
         == client.tree().extents(other.revision()).await?)
 }
 
-/// Returns true if two files in different clusters have the same bytes.
+/// Returns true if two files in clusters have the same bytes.
 ///
 /// Both must have the same size.
 pub async fn are_equal(one: StoredFile<'_>, other: StoredFile<'_>) -> Result<bool, Failure> {

@@ -41,7 +41,7 @@ pub struct FileNode {
     pub attributes: FileAttributes,
     /// Number of hard links to the file, including links outside the tree.
     pub links: u64,
-    /// The ctime, which no program can set back. A source also counts [moves](crate::moves).
+    /// The ctime, which no program can set back.
     pub changed: FileTime,
     /// True if the file is in a cluster that cannot supply its data.
     pub is_lost: bool,
@@ -51,8 +51,16 @@ pub struct FileNode {
 /// Where a file was found.
 #[derive(Clone, Debug)]
 pub enum Origin {
-    Local(LocalInode, Box<EntryAttributes>),
+    Local(LocalInode, Box<EntryAttributes>, LocalTimes),
     Stored(Box<FileInfo>),
+}
+
+/// The times of a local file that are not copied.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalTimes {
+    pub accessed: FileTime,
+    /// The birth time, if the file system has one.
+    pub created: Option<FileTime>,
 }
 
 /// Identifies a file. All hard links to a file have the same identity.
@@ -247,14 +255,9 @@ impl FileNode {
     /// Returns all attributes of the file.
     pub fn entry_attributes(&self) -> EntryAttributes {
         match &self.origin {
-            Origin::Local(_, attributes) => (**attributes).clone(),
+            Origin::Local(_, attributes, _) => (**attributes).clone(),
             Origin::Stored(file) => (&**file).into(),
         }
-    }
-
-    /// True if this file changed after its copy did, so that equal mtimes prove nothing.
-    pub fn changed_after(&self, copy: &FileNode) -> bool {
-        self.attributes.file_type == FileType::Regular && self.changed > copy.changed
     }
 
     /// Returns the metadata of a file in a cluster.
@@ -264,7 +267,7 @@ impl FileNode {
 
     pub fn identity(&self) -> FileIdentity {
         match &self.origin {
-            Origin::Local(inode, _) => FileIdentity::Local(*inode),
+            Origin::Local(inode, ..) => FileIdentity::Local(*inode),
             Origin::Stored(file) => FileIdentity::Stored(file.inode),
         }
     }
@@ -275,9 +278,4 @@ pub fn parent(path: &NameBytes) -> &[u8] {
     let name = path.without_slash();
     let end = name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
     &name[..end]
-}
-
-/// Returns true if a part of `file` was overwritten in place, which no upload does.
-pub fn is_edited(file: &FileInfo) -> bool {
-    file.blob.is_none() && file.stored_bytes > file.data_bytes
 }

@@ -5,13 +5,12 @@
 //! operations of `side` and `update`. [`Preservation`] decides who owns the copies and may use
 //! them. An [`Observer`] gets the results.
 //!
-//! A transfer prints nothing, keeps no state between runs, and never changes the source.
+//! A transfer prints nothing, keeps no database between runs, and never changes the source.
 
 mod contents;
 mod entry;
 mod exclusion;
 mod local;
-mod moves;
 mod observer;
 pub mod operand;
 mod overlap;
@@ -27,6 +26,7 @@ mod sample;
 mod save;
 mod scan;
 mod side;
+mod stamp;
 mod stored;
 mod surplus;
 mod update;

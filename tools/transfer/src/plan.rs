@@ -4,8 +4,9 @@
 //! directories above the current path, and a few files. Deliberately absent: disks, networks, and
 //! the contents of files.
 
-use crate::entry::{Entry, EntryAttributes, FileNode, Node, is_edited, parent};
+use crate::entry::{Entry, EntryAttributes, FileNode, Node, parent};
 use crate::preservation::{DirectoryGoal, Preservation, TargetDirectory};
+use crate::stamp;
 use dfs_client::failure::Failure;
 use dfs_client::report::Omissions;
 use dfs_core::types::name::NameBytes;
@@ -28,20 +29,14 @@ pub struct Rules {
 impl Rules {
     /// Returns true if two files of the same size and mtime may have different bytes.
     fn may_hide_change(self, source: &FileNode, target: &FileNode) -> bool {
+        // A copy always shares a whole blob, but not always the parts of an edited file.
         if self.shares_blobs
             && let (Some(original), Some(copy)) = (source.info(), target.info())
+            && original.blob.is_some()
         {
-            // A copy always shares a whole blob, but not always the parts of an edited file.
-            if original.blob.is_some() {
-                return original.blob != copy.blob;
-            }
-            if (original.extents, original.stored_bytes) == (copy.extents, copy.stored_bytes) {
-                return source.changed_after(target);
-            }
+            return original.blob != copy.blob;
         }
-
-        source.changed_after(target)
-            || (target.info().is_some_and(is_edited) && target.changed_after(source))
+        stamp::may_hide_change(source, target)
     }
 }
 

@@ -14,7 +14,7 @@ use dfs_client::{
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
     BucketName, BucketRefusal, Digests, EtagPattern, FileType, NewObject, ObjectCondition,
-    ObjectKey, ObjectProperties, OpenObject, PartRange, describes_bytes,
+    ObjectKey, ObjectProperties, OpenObject, PartRange,
 };
 use tokio::sync::Mutex;
 
@@ -124,14 +124,7 @@ impl<'a> Relay<'a> {
             return Ok(false);
         }
 
-        // Compare the extended attributes that hold the headers and the user metadata.
-        let is_immutable = |(name, _): &(&String, &Vec<u8>)| describes_bytes(name);
-        if source.extended.0.iter().filter(is_immutable).ne(target
-            .extended
-            .0
-            .iter()
-            .filter(is_immutable))
-        {
+        if !source.extended.has_same_headers(&target.extended) {
             return Ok(true);
         }
 

@@ -5,13 +5,12 @@
 //! per level, because it has to sort them. It follows symbolic links below the root only if its
 //! role says so.
 
-use crate::entry::{Entry, EntryAttributes, FileNode, Node, Origin};
+use crate::entry::{Entry, EntryAttributes, FileNode, LocalTimes, Node, Origin};
 use crate::exclusion::Exclusions;
 use crate::local::attribute;
 use crate::local::hard_link::LocalInode;
 use crate::local::part_file::is_unfinished;
 use crate::local::special_file::attributes;
-use crate::moves::MovedDirectories;
 use crate::side::Side;
 use dfs_client::ListedName;
 use dfs_client::failure::{Failure, FailureKind, plain};
@@ -71,13 +70,9 @@ impl Scan {
                 role,
                 exclusions,
                 pending: root,
-                moves: MovedDirectories::default(),
             })),
             Side::Cluster(cluster) => {
-                let tree = ListedTree {
-                    moves: (role != Role::Target).then(MovedDirectories::default),
-                    ..ListedTree::new(cluster.prefix.clone(), exclusions, root)
-                };
+                let tree = ListedTree::new(cluster.prefix.clone(), exclusions, root);
                 Scan::Cluster(cluster.tree.list(&cluster.prefix), tree)
             }
         }
@@ -163,8 +158,6 @@ pub struct ListedTree {
     last_path: NameBytes,
     /// True if that entry is excluded or unreadable, so that everything below it is skipped.
     is_last_skipped: bool,
-    /// Absent for a target.
-    moves: Option<MovedDirectories>,
     entries: Vec<Entry>,
 }
 
@@ -175,7 +168,6 @@ impl ListedTree {
             exclusions,
             last_path: NameBytes::default(),
             is_last_skipped: false,
-            moves: None,
             entries,
         }
     }
@@ -195,12 +187,6 @@ impl ListedTree {
             path.iter().zip(self.last_path.iter()).take_while(|(one, other)| one == other).count();
         for end in (common_length + 1..path.len()).filter(|end| path[end - 1] == b'/') {
             self.push(&path[..end], Node::Directory(EntryAttributes::default()));
-        }
-
-        if let Some(moves) = &mut self.moves
-            && let ListedName::Entry(ListEntry::Directory(directory)) = &item
-        {
-            moves.enter(path, directory.attributes.modified, directory.changed);
         }
 
         match item {
@@ -231,11 +217,7 @@ impl ListedTree {
         self.last_path = path.clone();
         self.is_last_skipped = matches!(node, Node::Excluded | Node::Unreadable(_));
 
-        let mut entry = Entry { path, node };
-        if let Some(moves) = &self.moves {
-            moves.raise_ctime(&mut entry);
-        }
-        self.entries.push(entry);
+        self.entries.push(Entry { path, node });
     }
 }
 
@@ -247,27 +229,9 @@ pub struct LocalScan {
     exclusions: Exclusions,
     /// A stack of the entries that were read but not yet returned.
     pending: Vec<Entry>,
-    /// Stays empty for a target.
-    moves: MovedDirectories,
 }
 
 impl LocalScan {
-    /// Records when a source directory may have been moved, or a symbolic link to it changed.
-    fn note_move(&mut self, directory: &NameBytes) {
-        let path = self.root.join(OsStr::from_bytes(directory));
-        // Drop the trailing slash, which would follow a link.
-        if let Ok(link) = path.components().as_path().symlink_metadata()
-            && link.is_symlink()
-        {
-            self.moves.add(directory, ctime(&link));
-        }
-        if let Ok(metadata) = path.metadata()
-            && let Ok(FileAttributes { modified, .. }) = attributes(&metadata)
-        {
-            self.moves.enter(directory, modified, ctime(&metadata));
-        }
-    }
-
     /// Returns a directory's entries in reverse order. Fails if one of them cannot be read.
     fn read(&self, directory: &NameBytes) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
@@ -372,12 +336,7 @@ impl Iterator for LocalScan {
     /// Returns the next entry in depth-first order. For a directory, also queues its contents.
     fn next(&mut self) -> Option<Entry> {
         let mut entry = self.pending.pop()?;
-        self.moves.raise_ctime(&mut entry);
-
         if let Node::Directory(_) = entry.node {
-            if self.role != Role::Target {
-                self.note_move(&entry.path);
-            }
             match self.read(&entry.path) {
                 Ok(entries) => self.pending.extend(entries),
                 Err(cause) => entry.node = self.failed_node(&entry.path, &cause),
@@ -396,18 +355,18 @@ pub fn node(path: &Path, metadata: &Metadata, links: Links) -> io::Result<Node> 
         return Ok(Node::Directory(entry));
     }
 
+    let times = LocalTimes {
+        accessed: metadata.accessed()?.into(),
+        created: metadata.created().ok().map(FileTime::from),
+    };
     Ok(Node::File(FileNode {
         size: metadata.len(),
         attributes: FileAttributes { mode: entry.mode, ..attributes(metadata)? },
         links: if links == Links::Followed { 1 } else { metadata.nlink() },
-        changed: ctime(metadata),
+        changed: attribute::changed(metadata),
         is_lost: false,
-        origin: Origin::Local(LocalInode::of(metadata), Box::new(entry)),
+        origin: Origin::Local(LocalInode::of(metadata), Box::new(entry), times),
     }))
-}
-
-fn ctime(metadata: &Metadata) -> FileTime {
-    FileTime(metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec()))
 }
 
 #[cfg(test)]
@@ -466,7 +425,6 @@ mod tests {
                 role: Role::Source { prefix: "p/".into(), links: Links::Refused },
                 exclusions,
                 pending,
-                moves: MovedDirectories::default(),
             }),
             ENTRIES
         );
@@ -487,11 +445,7 @@ mod tests {
             _ => path.to_string(),
         };
 
-        let moves = MovedDirectories::default();
-        LocalScan { root: root.into(), role, exclusions, pending, moves }
-            .skip(1)
-            .map(word)
-            .collect()
+        LocalScan { root: root.into(), role, exclusions, pending }.skip(1).map(word).collect()
     }
 
     #[test]
@@ -541,7 +495,6 @@ mod tests {
             role: Role::Target,
             exclusions: exclusions.clone(),
             pending: pending.clone(),
-            moves: MovedDirectories::default(),
         };
         // The root does not exist yet.
         assert!(matches!(scan().next().unwrap().node, Node::Unreadable(_)));

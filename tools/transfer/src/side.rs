@@ -7,7 +7,7 @@ use crate::entry::{Entry, EntryAttributes, FileIdentity, Node, parent};
 use crate::local::attribute;
 use crate::local::directory::{NEW_DIRECTORY_MODE, create_directories, open_below};
 use crate::preservation::{DirectoryGoal, Preservation, TargetDirectory};
-use crate::stored;
+use crate::{stamp, stored};
 use dfs_client::failure::{Failure, FailureKind, of_directory};
 use dfs_client::local_file::{Links, blocking, sync};
 use dfs_client::report::Omissions;
@@ -487,9 +487,14 @@ impl LocalSide {
             .map_err(|cause| Failure::local_file("change", &self.path(path), &cause))
     }
 
-    /// Raises the ctime of a regular file.
-    pub fn touch(&self, path: &NameBytes) -> Result<(), Failure> {
-        attribute::touch(&self.open(path, FileType::Regular)?)
+    /// Stamps a file as equal to the source that has this fingerprint.
+    pub fn stamp(
+        &self,
+        path: &NameBytes,
+        file_type: FileType,
+        fingerprint: i64,
+    ) -> Result<(), Failure> {
+        stamp::set_local(&self.open(path, file_type)?, fingerprint)
             .map_err(|cause| Failure::local_file("change", &self.path(path), &cause))
     }
 

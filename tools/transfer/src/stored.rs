@@ -4,6 +4,7 @@ use crate::entry::EntryAttributes;
 use crate::preservation::Preservation;
 use dfs_client::failure::Failure;
 use dfs_client::{ClientError, FileInfo, FileName, Preserve, Replace, Tree};
+use dfs_core::model::describes_bytes;
 use dfs_core::wire::metadata::{FilePath, ListEntry};
 
 /// Copies `file` to `name` in the same cluster. The copy usually shares the file's blobs.
@@ -29,7 +30,7 @@ pub fn lost_source(name: &FileName) -> Failure {
     Failure::integrity(message)
 }
 
-/// Returns true unless [`complete`] would change the attributes of other hard links too.
+/// Returns true unless [`complete`] would change other hard links too, or lose S3 metadata.
 ///
 /// Even if the source has as many links, they may be other names.
 pub(crate) fn may_complete(
@@ -38,7 +39,18 @@ pub(crate) fn may_complete(
     preservation: &Preservation,
 ) -> bool {
     let current = EntryAttributes::from(copy);
-    copy.links <= 1 || !preservation.of_existing(source, &current).changes_more_than_time(&current)
+    let goal = preservation.of_existing(source, &current);
+    (copy.links <= 1 || !goal.changes_more_than_time(&current)) && !loses_s3_metadata(copy, &goal)
+}
+
+/// Returns true if `goal` changes or removes an S3 header or user metadata of `file`.
+///
+/// Both belong to the object's version, so only a new file may have others.
+pub(crate) fn loses_s3_metadata(file: &FileInfo, goal: &EntryAttributes) -> bool {
+    goal.extended.as_ref().is_some_and(|new| {
+        let is_lost = |(name, value)| new.0.get::<String>(name) != Some(value);
+        file.extended.0.iter().filter(|(name, _)| describes_bytes(name)).any(is_lost)
+    })
 }
 
 /// Gives a new `copy` the attributes of `source` that its commit could not set.

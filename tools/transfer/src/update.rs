@@ -13,9 +13,9 @@ use crate::preservation::Preservation;
 use crate::relay::Relay;
 use crate::save::{Saver, write_all};
 use crate::side::{ClusterSide, LocalSide, Side, relative};
-use crate::stored::{complete, copy_within_cluster, lost_source, may_complete};
+use crate::stored::{complete, copy_within_cluster, loses_s3_metadata, lost_source, may_complete};
 use crate::upload::{UploadMemory, UploadOptions, Uploader};
-use crate::{Goal, Transfer, contents};
+use crate::{Goal, Transfer, contents, stamp};
 use dfs_client::failure::{Failure, FailureKind, check_copy, of_upload};
 use dfs_client::local_file::{Links, blocking};
 use dfs_client::report::Omissions;
@@ -159,6 +159,7 @@ impl<'a> FileUpdates<'a> {
             }
             result => result?,
         };
+        self.stamp_after_change(step, &update).await;
 
         // Remember the file, so that the source's other names can be linked to it.
         let is_up_to_date = matches!(
@@ -292,8 +293,11 @@ impl<'a> FileUpdates<'a> {
 
         let update = match change {
             FileChange::Nothing => {
-                if !is_dry_run {
-                    self.record_comparison(step).await;
+                if step.needs_comparison
+                    && let Some(copy) = &step.target
+                    && stamp::may_hide_change(&step.source, copy)
+                {
+                    self.stamp(step, copy.info()).await;
                 }
                 Ok(FileUpdate::new(identity, Outcome::Unchanged))
             }
@@ -315,43 +319,68 @@ impl<'a> FileUpdates<'a> {
         Ok(update)
     }
 
-    /// Raises the ctime of a target that was compared because of its source's later ctime.
+    /// Stamps a target that `update` has changed, so that the next run need not compare it.
+    ///
+    /// Skips a new file in a cluster: most need no stamp, and it would cost each upload a request.
+    async fn stamp_after_change(&self, step: &FileStep, update: &FileUpdate) {
+        let Transferred { outcome, lost, .. } = &update.transferred;
+        match (self.transfer.target, outcome, update.identity) {
+            (Side::Local(_), Outcome::Copied | Outcome::Linked | Outcome::Updated, _)
+                if lost.is_empty() =>
+            {
+                self.stamp(step, None).await
+            }
+            (
+                Side::Cluster(to),
+                Outcome::Linked | Outcome::Updated,
+                Some(FileIdentity::Stored(inode)),
+            ) if !self.transfer.options.is_dry_run() => {
+                if let Ok(Some(ListEntry::File(copy))) =
+                    to.tree.find(FileTarget::Inode(inode)).await
+                    && stamp::may_hide_change(&step.source, &copy.clone().into())
+                {
+                    self.stamp(step, Some(&copy)).await;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Stamps the target as equal to its source. `stored_copy` describes a target in a cluster.
     ///
     /// If that fails, the next run only compares the files again.
-    async fn record_comparison(&self, step: &FileStep) {
-        let FileStep { path, source, target: Some(copy), needs_comparison: true, .. } = step else {
-            return;
-        };
-        if !source.changed_after(copy) {
+    async fn stamp(&self, step: &FileStep, stored_copy: Option<&FileInfo>) {
+        let FileStep { path, source, .. } = step;
+        if source.size == 0 || self.transfer.options.is_dry_run() {
             return;
         }
 
-        match self.transfer.target {
-            // Use the source's ctime, so that a sync in the other direction compares nothing either.
-            Side::Cluster(to) => {
-                drop(to.tree.raise_ctime(stored(copy).inode, source.changed).await)
-            }
-            Side::Local(to) => {
+        match (self.transfer.target, stored_copy) {
+            (Side::Cluster(to), Some(copy)) => stamp::set_stored(&to.tree, copy, source).await,
+            (Side::Cluster(_), None) => {}
+            (Side::Local(to), _) => {
                 let to = to.clone();
                 let path = path.clone();
-                drop(blocking(self.transfer.world, move || to.touch(&path)).await);
+                let file_type = source.attributes.file_type;
+                let fingerprint = stamp::fingerprint(source);
+                let work = move || to.stamp(&path, file_type, fingerprint);
+                drop(blocking(self.transfer.world, work).await);
             }
         }
     }
 
     /// Returns true if the target needs a new copy because its S3 metadata differs.
     ///
-    /// This applies only to objects that are copied between clusters. As in S3, their ETag, headers
-    /// and user metadata cannot be changed in place.
+    /// As in S3, an object's ETag, headers and user metadata do not change in place.
     async fn s3_metadata_differs(&self, step: &FileStep) -> Result<bool, ClientError> {
-        match (&self.route, &step.target) {
-            (Route::BetweenClusters { relay, .. }, Some(target))
-                if step.change != FileChange::Copy =>
-            {
-                relay.s3_metadata_differs(stored(&step.source), stored(target)).await
-            }
-            _ => Ok(false),
+        let target = step.target.as_ref().filter(|_| step.change != FileChange::Copy);
+        let Some(target) = target.and_then(FileNode::info) else { return Ok(false) };
+
+        if let Route::BetweenClusters { relay, .. } = &self.route {
+            return relay.s3_metadata_differs(stored(&step.source), target).await;
         }
+        let goal = self.preservation.of_existing(&step.source.entry_attributes(), &target.into());
+        Ok(loses_s3_metadata(target, &goal))
     }
 
     /// True if the target has the bytes of the source.
@@ -362,29 +391,45 @@ impl<'a> FileUpdates<'a> {
         let Some(target) = target else { return Ok(false) };
         let Transfer { world, options, .. } = self.transfer;
 
-        match &self.route {
+        let (from, to) = match &self.route {
             Route::Upload { from, to } => {
                 let copy = to.file(target);
-                Ok(contents::equals_local(world, copy, &from.path(path), options.links).await?
-                    && copy.client.is_readable(copy.info).await?)
+                return Ok(contents::equals_local(world, copy, &from.path(path), options.links)
+                    .await?
+                    && copy.client.is_readable(copy.info).await?);
             }
             Route::Download { from, to, .. } => {
-                contents::equals_local(world, from.file(source), &to.path(path), Links::Refused)
-                    .await
+                return contents::equals_local(
+                    world,
+                    from.file(source),
+                    &to.path(path),
+                    Links::Refused,
+                )
+                .await;
             }
             Route::WithinCluster(side) => {
-                contents::share_chunks(&side.client, stored(source), stored(target)).await
+                let shares_chunks =
+                    contents::share_chunks(&side.client, stored(source), stored(target)).await?;
+                // The copy of an edited or sparse file may have chunks of its own, and so may one
+                // with more replicas. Read it, or each run would copy it again.
+                let may_be_copy = (stored(source).blob.is_none()
+                    || stored(source).replication < stored(target).replication)
+                    && source.attributes.modified == target.attributes.modified;
+                if shares_chunks || !may_be_copy || source.is_lost {
+                    return Ok(shares_chunks);
+                }
+                (*side, *side)
             }
-            Route::BetweenClusters { from, to, .. } => {
-                // Reserve memory, because the comparison may download both files.
-                let parallel_chunks = 1;
-                let _memory = self
-                    .upload_memory
-                    .reserve(source.size, stored(source).chunk_size, parallel_chunks)
-                    .await;
-                contents::are_equal(from.file(source), to.file(target)).await
-            }
-        }
+            Route::BetweenClusters { from, to, .. } => (*from, *to),
+        };
+
+        // Reserve memory, because the comparison may download both files.
+        let parallel_chunks = 1;
+        let _memory = self
+            .upload_memory
+            .reserve(source.size, stored(source).chunk_size, parallel_chunks)
+            .await;
+        contents::are_equal(from.file(source), to.file(target)).await
     }
 
     /// Updates the attributes of the target file that the scan found.

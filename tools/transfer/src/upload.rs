@@ -2,12 +2,12 @@
 
 use crate::Transfer;
 use crate::contents::{StoredFile, equals_local};
-use crate::entry::{EntryAttributes, FileNode, Node, is_edited};
+use crate::entry::{EntryAttributes, FileNode, Node};
 use crate::local::attribute;
 use crate::observer::{Event, Outcome};
 use crate::preservation::Preservation;
 use crate::side::{ClusterSide, Side};
-use crate::{scan, stored};
+use crate::{scan, stamp, stored};
 use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind, of_upload};
 use dfs_client::local_file::{Links, blocking, to_read};
@@ -18,7 +18,6 @@ use dfs_client::{
 };
 use dfs_core::limit::{BLOCK_BYTES, CLIENT_IN_FLIGHT_BYTES};
 use dfs_core::model::EntryKind;
-use dfs_core::types::time::FileTime;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{FileType, ListEntry};
 use dfs_transport::world::World;
@@ -89,8 +88,8 @@ struct LocalFile<'a> {
     path: &'a Path,
     /// Whether `path` may be a symbolic link.
     links: Links,
-    /// The ctime.
-    changed: FileTime,
+    /// The file as the scan found it.
+    node: &'a FileNode,
 }
 
 impl LocalFile<'_> {
@@ -99,7 +98,7 @@ impl LocalFile<'_> {
     /// Compares the contents. Only an upload that may replace files goes by the size and the
     /// times, as `sync` does, unless `request.resume` is [`Resume::AnyTime`].
     async fn find_same(&self, world: &World, client: &Client) -> Result<Option<FileInfo>, Failure> {
-        let LocalFile { request, size, path, links, changed } = *self;
+        let LocalFile { request, size, path, links, node } = *self;
         let Some(size) = size else { return Ok(None) };
         let file = match client.tree().stat(request.name.clone()).await {
             Ok(file) => file,
@@ -126,7 +125,7 @@ impl LocalFile<'_> {
         let owner = request.attributes.owner;
         let changes_owner = owner.is_some() && owner != file.attributes.owner;
         let has_same_time = file.attributes.modified == request.attributes.modified;
-        let may_hide_change = has_same_time && (changed > file.changed || is_edited(&file));
+        let may_hide_change = has_same_time && stamp::may_hide_change(node, &file.clone().into());
         let compares_contents =
             !may_replace || request.resume == Resume::AnyTime || changes_owner || may_hide_change;
         let is_same = if compares_contents {
@@ -136,6 +135,9 @@ impl LocalFile<'_> {
         };
         if !is_same {
             return Ok(None);
+        }
+        if may_replace && may_hide_change && size > 0 {
+            stamp::set_stored(client.tree(), &file, node).await;
         }
 
         // The local file may be the last complete copy, so do not call a lost one up to date.
@@ -258,13 +260,7 @@ impl Uploader<'_> {
         is_reusable: impl Fn(&FileInfo) -> bool,
     ) -> Result<(FileInfo, Outcome), Failure> {
         let Uploader { world, client, links, skips_equal_files, .. } = *self;
-        let local = LocalFile {
-            request: &request,
-            size: source.size(),
-            path,
-            links,
-            changed: node.changed,
-        };
+        let local = LocalFile { request: &request, size: source.size(), path, links, node };
 
         // Look for an equal file before an upload that could replace it. Any other upload fails at
         // once if the name is taken, so it can do the lookup afterwards. That saves a request for

@@ -25,8 +25,8 @@ Examples:
   dfs-cli sync prod:photos spare:photos
 
 The contents of SOURCE are copied into TARGET; trailing slashes make no difference. Files with \
-the same size and modification time are skipped, unless the source has changed since it was \
-copied, or the copy's data is lost. Modification times, permissions, \
+the same size and modification time are skipped, unless either file has changed since the last \
+run, or the copy's data is lost. Modification times, permissions, \
 symbolic links, hard links and empty directories are preserved. Without --archive, an existing \
 TARGET keeps its owner, and gains no permissions. To resume, run the same command again.
 

@@ -6,6 +6,7 @@ use crate::entry::EntryAttributes;
 use crate::local::special_file::{attributes, file_type};
 use dfs_client::failure::plain;
 use dfs_client::local_file::{Links, modification_timestamps};
+use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, CAPABILITY_ATTRIBUTE, ExtendedAttributes, FileOwner, FileType, is_acl,
     is_internal_attribute, is_privileged_attribute,
@@ -171,12 +172,15 @@ pub fn write(file: &File, new: &EntryAttributes, is_strict: bool) -> io::Result<
     Ok(())
 }
 
-/// Sets the atime, and thus the ctime, to the current time.
-pub fn touch(file: &File) -> io::Result<()> {
-    let times = fs::Timestamps {
-        last_access: fs::Timespec { tv_sec: 0, tv_nsec: fs::UTIME_NOW },
-        last_modification: fs::Timespec { tv_sec: 0, tv_nsec: fs::UTIME_OMIT },
-    };
+/// Returns the ctime.
+pub fn changed(metadata: &Metadata) -> FileTime {
+    FileTime(metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec()))
+}
+
+/// Sets the atime of an open entry.
+pub fn set_accessed(file: &File, time: FileTime) -> io::Result<()> {
+    let mut times = modification_timestamps(time);
+    std::mem::swap(&mut times.last_access, &mut times.last_modification);
     let by_path = |path: &str| fs::utimensat(CWD, path, &times, AtFlags::empty());
     or_by_path(file, fs::futimens(file, &times), by_path)
 }

@@ -23,8 +23,8 @@ const FILES_MAX: usize = 1_000_000;
 /// number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LocalInode {
-    device: u64,
-    number: u64,
+    pub device: u64,
+    pub number: u64,
     size: u64,
     modified_seconds: i64,
     modified_nanoseconds: i64,

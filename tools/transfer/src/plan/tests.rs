@@ -36,7 +36,7 @@ fn tree(words: &str) -> VecDeque<Entry> {
                 }
                 .into(),
             ),
-            ..FileTime(has("newer").into()).into()
+            ..FileTime(1 + i64::from(has("newer"))).into()
         };
 
         let node = match flags {
@@ -235,6 +235,6 @@ fn an_edit_of_the_target_is_noticed_although_its_time_was_restored() {
         [&later, &edited, &replaced]
             .map(|copy| rules.may_hide_change(&file.clone().into(), &copy.clone().into()))
     };
-    assert_eq!(suspects(KEEP), [false, true, false]);
+    assert_eq!(suspects(KEEP), [true, true, true]);
     assert_eq!(suspects(Rules { shares_blobs: true, ..KEEP }), [false, true, true]);
 }

@@ -14,6 +14,7 @@ mod finding;
 mod gateway;
 mod host;
 pub mod liveness;
+mod locator;
 pub mod maintenance;
 mod majority;
 mod mirror;
@@ -34,7 +35,8 @@ pub use finding::{
 };
 pub use gateway::RecentRefusals;
 pub use host::{HostProblems, ObservedHosts};
-pub use majority::{Majority, indispensable_domain, member_host};
+pub use locator::{Locator, MachineChoice, NodeLocation};
+pub use majority::{Majority, indispensable_domain};
 pub use redundancy::{NodeDoubts, repair_problem};
 pub use service::{ServiceLayout, ServiceMargin, Stoppage};
 

@@ -11,7 +11,7 @@ use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind, SET_CLOCK, new_invitation};
 use dfs_client::report::moment::utc;
 use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, advice, local_file};
-use dfs_core::health::{ServiceLayout, ServiceMargin};
+use dfs_core::health::{Locator, ServiceLayout, ServiceMargin};
 use dfs_core::limit::JOIN_CLOCK_DIFFERENCE_MAX_MS;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::location::Location;
@@ -179,16 +179,17 @@ impl Outlook {
             return Ok(None);
         };
 
+        let location =
+            Location { zone: file.zone.clone(), rack: file.rack.clone(), host: file.name.clone() };
+        let mut locator = Locator::of(&nodes.storage);
+        locator.0.extend(file.nodes_of(Role::Storage).map(|_| (file.address, &location)));
+        let machine = locator.locate(Some(&file.name), Some(&location), file.address);
+
         for node in &file.nodes {
-            let location = Location {
-                zone: file.zone.clone(),
-                rack: file.rack.clone(),
-                host: file.name.clone(),
-            };
             match node.name.role {
-                Role::Metadata => layout.add_member(location),
-                Role::Storage => layout.add_disk(location),
-                _ => layout.add_gateway(location),
+                Role::Metadata => layout.add_member(machine.clone()),
+                Role::Storage => layout.add_disk(location.clone()),
+                _ => layout.add_gateway(location.clone()),
             }
         }
 

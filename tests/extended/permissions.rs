@@ -12,10 +12,10 @@ use dfs_core::wire::metadata::{
     ForwardRequest, ImportKeySecret, Join, ListCredentials, ListDeletedSettings, ListHolders,
     ListInvitations, ListIssuers, ListNarrowings, ListRevocations, ListUsers, Once, ProbePorts,
     RaiseLevel, ReadBackup, RecordPrepared, RemoveHost, RemoveMetadataNode, RemoveUser,
-    RenewCertificate, ReportHost, ReportOverload, RevokeInvitation, RevokeIssuers, RevokeKey,
-    ServeForwarded, ServeSigned, SetBucketLimit, SetBucketOwner, SetIssuer, SetKeyHost,
-    SetMembership, SetNodeMode, SetNote, SetSnapshotSchedule, ShowAdmission, ShowUser,
-    SkipRevocationLists, TakeSnapshot, WhoLeads,
+    RenewCertificate, ReportHost, ReportLocatedHost, ReportOverload, RevokeInvitation,
+    RevokeIssuers, RevokeKey, ServeForwarded, ServeSigned, SetBucketLimit, SetBucketOwner,
+    SetIssuer, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetSnapshotSchedule, ShowAdmission,
+    ShowUser, SkipRevocationLists, TakeSnapshot, WhoLeads,
 };
 use dfs_core::wire::request::{BACKUPS, CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};
@@ -148,7 +148,10 @@ fn namespace_roles(method: u8) -> &'static [Role] {
         | ExportKeySecret::METHOD
         | Once::<ImportKeySecret>::METHOD => &[Role::Admin],
         // None of the roles in this test may send these.
-        Join::METHOD | RenewCertificate::METHOD | ReportHost::METHOD => &[],
+        Join::METHOD
+        | RenewCertificate::METHOD
+        | ReportHost::METHOD
+        | ReportLocatedHost::METHOD => &[],
         ServeForwarded::METHOD => &[Role::Metadata],
         ReadBackup::METHOD => &[Role::Admin, Role::Metadata, Role::Storage],
         ServeSigned::METHOD | FetchAccessKey::METHOD | ReportOverload::METHOD => &[Role::Gateway],

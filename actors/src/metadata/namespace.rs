@@ -44,9 +44,9 @@ use dfs_core::wire::metadata::{
     ClusterStatus, EndLeases, ExplainChunks, FindLostFiles, FindReferences, ForwardRequest,
     ListClaims, ListDegradedFiles, ListDelegations, ListEvents, ListInSnapshot, ListNodes,
     ListQuotas, ListRoots, ListSessions, ListWriters, LocateBlobs, LocateGroups, NodeHistory,
-    OpenInSnapshot, PermitRead, RenewLeases, RenewSession, ReportHost, ReportMirror, ReportWrites,
-    ShowMirror, ShowService, ShowSettings, ShowSpace, ShowTime, StartLeases, SurveyCoding,
-    WhoLeads,
+    OpenInSnapshot, PermitRead, RenewLeases, RenewSession, ReportHost, ReportLocatedHost,
+    ReportMirror, ReportWrites, ShowMirror, ShowService, ShowSettings, ShowSpace, ShowTime,
+    StartLeases, SurveyCoding, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
@@ -112,7 +112,11 @@ fn skips_barriers(method: u8) -> bool {
         || ACKNOWLEDGING_METHODS.contains(&method)
         || matches!(
             method,
-            StartLeases::METHOD | RenewSession::METHOD | ReportHost::METHOD | ShowTime::METHOD
+            StartLeases::METHOD
+                | RenewSession::METHOD
+                | ReportHost::METHOD
+                | ReportLocatedHost::METHOD
+                | ShowTime::METHOD
         )
 }
 

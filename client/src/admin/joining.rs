@@ -9,8 +9,8 @@ use dfs_core::types::id::{History, KeyId, NodeId, NodeName, Role};
 use dfs_core::types::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::{
     InvitationInfo, Invite, InvitedRole, IssuerInfo, Join, JoinRefusal, Joined, KeyHolder,
-    ListHolders, ListInvitations, ListIssuers, ProbePorts, ProbedPorts, RemoveHost, ReportHost,
-    RevokeInvitation, RevokeIssuers, SetIssuer,
+    ListHolders, ListInvitations, ListIssuers, ProbePorts, ProbedPorts, RemoveHost,
+    ReportLocatedHost, RevokeInvitation, RevokeIssuers, SetIssuer,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::exchange::CallError;
@@ -42,8 +42,17 @@ impl Joining<'_> {
     /// Sends a host service's report to the leader.
     ///
     /// Returns the host's storage nodes that are silent or refuse chunks.
-    pub async fn report_host(&self, report: &ReportHost) -> Result<Vec<NodeId>, ClientError> {
-        self.0.ask_cluster(report).await
+    pub async fn report_host(
+        &self,
+        request: &ReportLocatedHost,
+    ) -> Result<Vec<NodeId>, ClientError> {
+        match self.0.ask_cluster(request).await {
+            // The leader has 0.4.0.
+            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::NotPermitted)) => {
+                self.0.ask_cluster(&request.report).await
+            }
+            reply => reply,
+        }
     }
 
     /// Creates an invitation for `uses` joins within `validity`. Needs an administrator.

@@ -137,6 +137,7 @@ pub enum RaftRole {
 pub fn metadata_node(node: u64, role: RaftRole, silent_ms: Option<u64>) -> MetadataNodeInfo {
     MetadataNodeInfo {
         host: Default::default(),
+        location: Default::default(),
         address: address(node),
         leads: role == RaftRole::Leader,
         term: 1,
@@ -181,6 +182,7 @@ pub fn summary() -> ClusterSummary {
     };
 
     let silent_node = MetadataNodeInfo {
+        location: Default::default(),
         host: Default::default(),
         address: node_address(3, 7003),
         leads: false,

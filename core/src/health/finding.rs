@@ -1,6 +1,7 @@
 //! Derives problems from the leader's view of the cluster.
 
-use super::majority::{Majority, host_at, member_host};
+use super::locator::Locator;
+use super::majority::Majority;
 use crate::limit::{REPLICATION_MAX, REVOCATIONS_MAX, SESSIONS_MAX, TROUBLED_NODES_MAX};
 use crate::placement::capacity::StorageLoad;
 use crate::placement::quorum::{Topology, WriteQuorum};
@@ -83,13 +84,13 @@ pub fn disk_problems(disks: &[LiveDisk]) -> Vec<Problem> {
 /// Returns the problems of the metadata nodes as a group.
 ///
 /// `full_members` have nearly full disks. `removed` are former members that the cluster is still
-/// expected to replace. `storage` lists each storage node's address and host.
+/// expected to replace.
 #[must_use]
 pub fn member_problems(
     members: &[MetadataNodeInfo],
     full_members: &[NodeId],
     removed: &[NodeId],
-    storage: &[(IpAddr, &str)],
+    locator: &Locator<'_>,
 ) -> Vec<Problem> {
     let all_members: BTreeSet<NodeId> =
         members.iter().map(|member| member.address.node).chain(removed.iter().copied()).collect();
@@ -103,9 +104,9 @@ pub fn member_problems(
             // A notice would let the removal of a dead member improve the verdict.
             ..MACHINES_MIN if has_shrunk => members
                 .first()
-                .map(|member| Problem::MajorityOnOneHost(member_host(member.address, storage))),
+                .map(|member| Problem::MajorityOnOneHost(locator.member(member).location.host)),
             count @ ..MACHINES_MIN => Some(Problem::FewMetadataNodes(count)),
-            MACHINES_MIN.. => indispensable_host(members, storage).map(Problem::MajorityOnOneHost),
+            MACHINES_MIN.. => indispensable_host(members, locator).map(Problem::MajorityOnOneHost),
         },
     ];
     problems.into_iter().flatten().collect()
@@ -115,10 +116,10 @@ pub fn member_problems(
 ///
 /// Returns `None` if there are too few hosts to avoid that, or if a metadata node is degraded,
 /// which is reported separately.
-fn indispensable_host(members: &[MetadataNodeInfo], storage: &[(IpAddr, &str)]) -> Option<String> {
+fn indispensable_host(members: &[MetadataNodeInfo], locator: &Locator<'_>) -> Option<String> {
     let member_hosts: Vec<(NodeId, String)> = members
         .iter()
-        .map(|member| (member.address.node, member_host(member.address, storage)))
+        .map(|member| (member.address.node, locator.member(member).location.host))
         .collect();
     let keeps_majority_without = |failed_host: &String| {
         let is_offline = |node: NodeId| {
@@ -130,8 +131,11 @@ fn indispensable_host(members: &[MetadataNodeInfo], storage: &[(IpAddr, &str)]) 
         member_hosts.iter().map(|(_, host)| host).find(|host| !keeps_majority_without(host))?;
 
     // Count all hosts in the cluster, to see whether the metadata nodes could be spread better.
-    let storage_addresses: BTreeSet<IpAddr> = storage.iter().map(|(address, _)| *address).collect();
-    let storage_hosts = storage_addresses.into_iter().map(|address| host_at(address, storage));
+    let storage_addresses: BTreeSet<IpAddr> =
+        locator.0.iter().map(|(address, _)| *address).collect();
+    let storage_hosts = storage_addresses
+        .into_iter()
+        .map(|address| locator.locate(None, None, address).location.host);
     let all_hosts: BTreeSet<String> =
         member_hosts.iter().map(|(_, host)| host.clone()).chain(storage_hosts).collect();
     let has_enough_hosts = all_hosts.len() as u64 >= MACHINES_MIN;

@@ -1,6 +1,6 @@
 //! Finds the problems of hosts, disks and gateways, so that each cause is reported only once.
 
-use super::member_host;
+use super::Locator;
 use crate::limit::TROUBLED_NODES_MAX;
 use crate::model::DescribedNodes;
 use crate::types::id::{NodeId, NodeName};
@@ -116,16 +116,9 @@ impl ObservedHosts<'_> {
         }
 
         // The host is also up if one of its metadata nodes responds.
-        let hosts: Vec<_> = self
-            .storage
-            .iter()
-            .map(|node| (node.address.address.ip(), node.location.host.as_str()))
-            .collect();
-        let is_on_host = |member: &&MetadataNodeInfo| match &member.host {
-            Some(member_machine) => Some(member_machine) == machine,
-            // The member has no known machine, so find its host by IP address.
-            None => member_host(member.address, &hosts) == *host,
-        };
+        let locator = Locator::of(self.storage);
+        let is_on_host =
+            |member: &&MetadataNodeInfo| locator.member(member).location == disks[0].location;
         let members = || self.metadata.iter().filter(is_on_host);
         if members().any(MetadataNodeInfo::responds) {
             return None;

@@ -7,7 +7,7 @@
 //! maintenance at any moment, and a draining node when its drain ends. The same goes for a metadata
 //! node whose host has all its storage nodes in maintenance.
 
-use crate::health::{Majority, member_host};
+use crate::health::{Locator, MachineChoice, Majority};
 use crate::model::refusal::Refusal;
 use crate::placement::location::Domains;
 use crate::placement::quorum::{DomainShortage, Topology, WriteQuorum};
@@ -42,25 +42,21 @@ pub enum MaintenanceRisk {
 
 /// Returns the metadata nodes on the machines that a maintenance affects.
 ///
-/// These machines are `host`, if given, and any machine whose storage nodes all pass `is_chosen`.
+/// These are the `machines`, if given, and any machine whose storage nodes all pass `is_chosen`. A
+/// node whose zone is unknown counts as being in the chosen one.
 pub fn members_on_hosts(
     members: &[MetadataNodeInfo],
     storage: &[StorageNodeInfo],
-    host: Option<&str>,
+    machines: Option<MachineChoice<'_>>,
     is_chosen: impl Fn(&StorageNodeInfo) -> bool,
 ) -> BTreeSet<NodeId> {
-    let hosts: Vec<_> = storage
-        .iter()
-        .map(|node| (node.address.address.ip(), node.location.host.as_str()))
-        .collect();
+    let locator = Locator::of(storage);
     let is_affected = |member: &&MetadataNodeInfo| {
-        // The storage nodes on the same machine as this metadata node.
-        let mut neighbours = storage
-            .iter()
-            .filter(|node| node.address.address.ip() == member.address.address.ip())
-            .peekable();
-        let is_on_named_host = host == Some(&member_host(member.address, &hosts));
-        is_on_named_host || (neighbours.peek().is_some() && neighbours.all(&is_chosen))
+        let node = locator.member(member);
+        let mut disks = storage.iter().filter(|disk| disk.location == node.location).peekable();
+
+        machines.is_some_and(|machines| machines.may_include(&node))
+            || (disks.peek().is_some() && disks.all(&is_chosen))
     };
 
     members.iter().filter(is_affected).map(|member| member.address.node).collect()

@@ -3,13 +3,12 @@
 //! `status`, `maintenance`, `leave`, `meta remove` and the leader all use this.
 
 use super::MACHINES_MIN;
+use super::locator::{Locator, most_crowded};
 use crate::model::refusal::Refusal;
-use crate::placement::location::{DomainKind, Domains, Location};
+use crate::placement::location::{DomainKind, Location};
 use crate::types::id::NodeId;
-use crate::wire::NodeAddress;
 use crate::wire::metadata::MetadataNodeInfo;
 use crate::wire::problem::Problem;
-use std::net::IpAddr;
 
 /// How many metadata nodes can commit, and how many a majority needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,63 +52,42 @@ impl Majority {
     }
 }
 
-/// Returns the host name of a metadata node.
-///
-/// Metadata nodes register no location, so this uses the host of the storage nodes with the same IP
-/// address. `storage` lists each storage node's address and host. If none match, or they disagree
-/// as in a local cluster, the address itself is the name.
-#[must_use]
-pub fn member_host(member: NodeAddress, storage: &[(IpAddr, &str)]) -> String {
-    host_at(member.address.ip(), storage)
-}
-
-/// Returns the host name of the storage nodes at `address`.
-///
-/// Falls back to the address as text if there are none, or if their host names differ.
-pub(super) fn host_at(address: IpAddr, storage: &[(IpAddr, &str)]) -> String {
-    let mut hosts = storage.iter().filter(|(other, _)| *other == address).map(|(_, host)| *host);
-    if let Some(first) = hosts.next()
-        && hosts.all(|host| host == first)
-    {
-        first.to_owned()
-    } else {
-        address.to_string()
-    }
-}
-
 /// Reports a zone or rack whose failure would cost the metadata nodes their majority.
 ///
-/// `storage` lists each storage node's address and location. A metadata node is where the storage
-/// nodes with its IP address are; without any, it is assumed to fail on its own. Returns `None` if
-/// there are too few domains to do better, or if the metadata nodes have another problem.
+/// The name is empty if that depends on machines whose location is unknown. Returns `None` if there
+/// are too few domains to do better, or if the metadata nodes have another problem.
 #[must_use]
 pub fn indispensable_domain(
     members: &[MetadataNodeInfo],
-    storage: &[(IpAddr, &Location)],
+    locator: &Locator<'_>,
 ) -> Option<Problem> {
     if (members.len() as u64) < MACHINES_MIN || !members.iter().all(MetadataNodeInfo::can_commit) {
         return None;
     }
 
-    let locate = |member: &MetadataNodeInfo| {
-        let mut neighbours = storage.iter().filter(|(ip, _)| *ip == member.address.address.ip());
-        let (_, location) = neighbours.next()?;
-        neighbours.all(|(_, other)| other == location).then_some(*location)
-    };
-    let locations: Vec<&Location> = members.iter().filter_map(locate).collect();
-    let domains: Vec<Domains> = storage.iter().map(|(_, location)| location.domains()).collect();
+    let nodes = Vec::from_iter(members.iter().map(|member| locator.member(member)));
+    let disks = Vec::from_iter(locator.locations().map(Location::domains));
     let spare_members = (members.len() - 1) / 2;
 
     for kind in [DomainKind::Zone, DomainKind::Rack] {
-        let path = |location: &Location| location.names()[..=kind as usize].join("/");
-        let paths: Vec<String> = locations.iter().copied().map(path).collect();
-        let is_crowded =
-            |path: &&String| paths.iter().filter(|other| other == path).count() > spare_members;
+        if (kind.count(&disks) as u64) < MACHINES_MIN {
+            continue;
+        }
 
-        if kind.count(&domains) as u64 >= MACHINES_MIN
-            && let Some(path) = paths.iter().find(is_crowded)
-        {
+        let crowded = most_crowded(&nodes, kind);
+        if let Some((node, _)) = crowded.filter(|(_, size)| *size > spare_members) {
+            let path = node.location.names()[..=kind as usize].join("/");
             return Some(Problem::MajorityInOneDomain(kind, path.trim_matches('/').to_owned()));
+        }
+
+        // Skip nodes without a service: they cannot report a location, so the problem would never
+        // end. `ServiceLayout` and `maintenance` still assume the worst of them.
+        let unknown_nodes = members
+            .iter()
+            .zip(&nodes)
+            .filter(|(member, node)| member.host.is_some() && node.domain(kind).is_none());
+        if crowded.map_or(0, |(_, size)| size) + unknown_nodes.count() > spare_members {
+            return Some(Problem::MajorityInOneDomain(kind, String::new()));
         }
     }
     None

@@ -3,6 +3,7 @@
 //! All requests need a majority of the metadata nodes. Writes also need a write quorum of disks, and
 //! S3 needs a gateway.
 
+use super::locator::{Locator, NodeLocation, most_crowded};
 use crate::placement::location::{DomainKind, Domains, Location};
 use crate::placement::quorum::{Topology, WriteQuorum};
 use crate::settings::ClusterSettings;
@@ -10,7 +11,6 @@ use crate::types::unit::{count, join_list};
 use crate::wire::metadata::{GatewayInfo, Health, MetadataNodeInfo, StorageNodeInfo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::IpAddr;
 
 /// Where the nodes are that serve requests.
 #[derive(Clone, Debug, Default)]
@@ -18,7 +18,7 @@ pub struct ServiceLayout {
     /// Number of metadata nodes, including those that are offline.
     members: usize,
     /// The metadata nodes that can commit.
-    voters: Vec<Location>,
+    voters: Vec<NodeLocation>,
     /// All storage nodes, including those that are offline.
     disks: Vec<Location>,
     /// The storage nodes that accept chunks.
@@ -45,6 +45,8 @@ pub struct ServiceMargin {
     spare_domains: Option<[u32; 3]>,
     /// The kinds of domain of which the cluster has several. Always includes hosts.
     kinds: Vec<DomainKind>,
+    /// The hosts of the metadata nodes whose zone or rack is unknown, if that matters.
+    unlocated_hosts: BTreeSet<String>,
     /// The names of the hosts whose failure alone stops something, by the largest part that stops.
     pub needed_hosts: BTreeMap<Stoppage, BTreeSet<String>>,
 }
@@ -66,28 +68,25 @@ impl ServiceLayout {
                 && node.mode.stays()
                 && node.load.is_none_or(|load| !load.refuses_chunks)
         };
+        let locator = Locator::of(storage);
         let voters = members.iter().filter(|member| member.can_commit());
         let gateways = gateways.iter().filter(|gateway| gateway.is_running != Some(false));
 
         Some(ServiceLayout {
             members: members.len(),
-            voters: voters
-                .map(|member| locate(member.host.as_deref(), member.address.address.ip(), storage))
-                .collect(),
+            voters: voters.map(|member| locator.member(member)).collect(),
             disks: storage.iter().map(|node| node.location.clone()).collect(),
             writable_disks: storage
                 .iter()
                 .filter(is_writable)
                 .map(|node| node.location.clone())
                 .collect(),
-            gateways: gateways
-                .map(|gateway| locate(Some(&gateway.host), gateway.address.address.ip(), storage))
-                .collect(),
+            gateways: gateways.map(|gateway| locator.gateway(gateway).location).collect(),
         })
     }
 
     /// Adds a metadata node that is about to start.
-    pub fn add_member(&mut self, location: Location) {
+    pub fn add_member(&mut self, location: NodeLocation) {
         self.members += 1;
         self.voters.push(location);
     }
@@ -116,14 +115,14 @@ impl ServiceLayout {
         let topology = if disks.len() == 1 { Topology::OneDisk } else { Topology::of(&disks) };
         let quorum = WriteQuorum::new(settings.replication, topology, settings);
         let majority = self.members / 2 + 1;
-        let voters = domains(&self.voters);
+        let voters = Vec::from_iter(self.voters.iter().map(|voter| voter.location.domains()));
         let writable = domains(&self.writable_disks);
         let gateways = domains(&self.gateways);
 
         // The service needs numbers of nodes, and the quorum also needs numbers of domains.
         let spare = |kind: DomainKind| {
             let node_needs = [
-                failures_until_short(kind, (0..).zip(&voters), majority),
+                failures_until_short(kind, (0..).zip(&self.worst_voters(kind)), majority),
                 failures_until_short(kind, (0..).zip(&writable), quorum.copies.into()),
             ];
             let domain_needs = DomainKind::ALL.map(|unit| {
@@ -135,7 +134,8 @@ impl ServiceLayout {
         let accepts_writes = voters.len() >= majority && quorum.is_met(&writable);
 
         let mut needed_hosts = BTreeMap::<Stoppage, BTreeSet<String>>::new();
-        let locations = self.voters.iter().chain(&self.writable_disks).chain(&self.gateways);
+        let voter_locations = self.voters.iter().map(|voter| &voter.location);
+        let locations = voter_locations.chain(&self.writable_disks).chain(&self.gateways);
         let hosts: BTreeMap<u64, &Location> =
             locations.map(|location| (DomainKind::Host.of(location.domains()), location)).collect();
         for (host, location) in hosts {
@@ -161,11 +161,28 @@ impl ServiceLayout {
             (racks > zones).then_some(DomainKind::Rack),
             (zones > 1).then_some(DomainKind::Zone),
         ];
+        let kinds = Vec::from_iter(kinds.into_iter().flatten());
+        let unlocated_voters = self
+            .voters
+            .iter()
+            .filter(|voter| kinds.iter().any(|kind| voter.domain(*kind).is_none()));
+
         ServiceMargin {
             spare_domains: accepts_writes.then(|| DomainKind::ALL.map(spare)),
-            kinds: kinds.into_iter().flatten().collect(),
+            unlocated_hosts: unlocated_voters.map(|voter| voter.location.host.clone()).collect(),
+            kinds,
             needed_hosts,
         }
+    }
+
+    /// Returns the voters' domains, with each unknown one of this kind in the most crowded one.
+    fn worst_voters(&self, kind: DomainKind) -> Vec<Domains> {
+        let crowded = most_crowded(&self.voters, kind);
+        let worst = crowded.map_or_default(|(voter, _)| voter.location.domains());
+        let place = |voter: &NodeLocation| {
+            if voter.domain(kind).is_some() { voter.location.domains() } else { worst }
+        };
+        self.voters.iter().map(place).collect()
     }
 }
 
@@ -204,28 +221,17 @@ impl fmt::Display for ServiceMargin {
             let hosts = Vec::from_iter(hosts.iter().cloned());
             clauses.push(format!("{effect} without {}", join_list(&hosts, "or")));
         }
+
+        if !self.unlocated_hosts.is_empty() {
+            let hosts = Vec::from_iter(self.unlocated_hosts.iter().cloned());
+            clauses.push(format!("the location of {} is unknown", join_list(&hosts, "and")));
+        }
         f.write_str(&clauses.join("; "))
     }
 }
 
 fn domains(locations: &[Location]) -> Vec<Domains> {
     locations.iter().map(Location::domains).collect()
-}
-
-/// Returns the location of a metadata node or a gateway, which registers none.
-///
-/// It is that of the storage nodes with the same host name, or else with the same IP address.
-/// Without either, the node is assumed to fail on its own.
-fn locate(host: Option<&str>, address: IpAddr, storage: &[StorageNodeInfo]) -> Location {
-    let namesake = storage.iter().find(|node| Some(node.location.host.as_str()) == host);
-    let mut neighbours = storage.iter().filter(|node| node.address.address.ip() == address);
-    let neighbour =
-        neighbours.next().filter(|first| neighbours.all(|other| other.location == first.location));
-
-    namesake.or(neighbour).map(|node| node.location.clone()).unwrap_or_else(|| {
-        let host = host.map_or_else(|| address.to_string(), str::to_owned);
-        Location { zone: host.clone(), rack: String::new(), host }
-    })
 }
 
 /// Returns the fewest domains of `kind` whose failure leaves fewer than `needed` units.
@@ -268,6 +274,8 @@ mod tests {
     use super::*;
 
     /// Builds a layout from the `zone/host` of each metadata node, disk and gateway.
+    ///
+    /// The zone `?` is unknown.
     fn layout(members: &str, disks: &str, gateways: &str) -> ServiceLayout {
         let locations = |text: &str| {
             Vec::from_iter(text.split_whitespace().map(|path| {
@@ -275,9 +283,13 @@ mod tests {
                 Location { zone: zone.to_owned(), rack: String::new(), host: host.to_owned() }
             }))
         };
+        let voter = |location: Location| {
+            let unknown = (location.zone == "?").then_some(DomainKind::Zone);
+            NodeLocation { location, unknown }
+        };
         ServiceLayout {
             members: locations(members).len(),
-            voters: locations(members),
+            voters: locations(members).into_iter().map(voter).collect(),
             disks: locations(disks),
             writable_disks: locations(disks),
             gateways: locations(gateways),
@@ -307,6 +319,19 @@ mod tests {
             text("x/a x/b y/c", "x/a x/b y/c", ""),
             "continues without any 1 host; may stop without one zone"
         );
+    }
+
+    #[test]
+    fn a_voter_in_an_unknown_zone_counts_in_the_most_crowded_one() {
+        assert_eq!(
+            text("x/a y/b ?/d", "x/a y/b z/c", ""),
+            "continues without any 1 host; may stop without one zone; the location of d is unknown"
+        );
+        assert_eq!(
+            text("x/a y/b z/c w/d ?/e", "x/a y/b z/c", ""),
+            "continues without any 1 host or 1 zone; the location of e is unknown"
+        );
+        assert_eq!(text("?/d ?/e ?/f", "a b c", ""), "continues without any 1 host");
     }
 
     /// Compares the margin with the result of trying every set of failed hosts.

@@ -18,7 +18,6 @@ use dfs_formats::Catalog;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::path::Path;
 use std::sync::LazyLock;
 
@@ -251,6 +250,7 @@ fn at(node: u64, machine: u8) -> NodeAddress {
 fn members(machines: &[u8]) -> Vec<MetadataNodeInfo> {
     let member = |(node, machine): (u64, &u8)| MetadataNodeInfo {
         host: Default::default(),
+        location: Default::default(),
         address: at(node, *machine),
         leads: node == 1,
         term: 1,
@@ -289,12 +289,10 @@ fn storage(places: &[(u8, &str)]) -> Vec<StorageNodeInfo> {
 
 #[test]
 fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
-    // `machines` lists the machine of each metadata node, and `storage` lists the (machine, host
+    // `machines` lists the machine of each metadata node, and `places` lists the (machine, host
     // name) of each storage node.
-    let problems = |machines: &[u8], storage: &[(u8, &str)]| {
-        let storage: Vec<(IpAddr, &str)> =
-            storage.iter().map(|(machine, host)| (at(1, *machine).address.ip(), *host)).collect();
-        member_problems(&members(machines), &[], &[], &storage)
+    let problems = |machines: &[u8], places: &[(u8, &str)]| {
+        member_problems(&members(machines), &[], &[], &Locator::of(&storage(places)))
     };
     let three = [(1, "oak"), (2, "elm"), (3, "ash")];
     let on_oak = [Problem::MajorityOnOneHost("oak".to_owned())];
@@ -316,25 +314,71 @@ fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
 #[test]
 fn too_few_metadata_nodes_are_a_warning_if_there_have_been_enough() {
     let pair = members(&[1, 2]);
-    let storage = [(pair[0].address.address.ip(), "oak")];
-    let problems = |removed: NodeId| member_problems(&pair, &[], &[removed], &storage);
+    let disks = storage(&[(1, "oak")]);
+    let locator = Locator::of(&disks);
+    let problems = |removed: NodeId| member_problems(&pair, &[], &[removed], &locator);
 
     assert_eq!(problems(NodeId(9)), [Problem::MajorityOnOneHost("oak".to_owned())]);
     assert_eq!(problems(pair[1].address.node), [Problem::FewMetadataNodes(2)], "it is back");
-    assert_eq!(member_problems(&members(&[1, 2, 3]), &[], &[NodeId(9)], &storage), []);
+    assert_eq!(member_problems(&members(&[1, 2, 3]), &[], &[NodeId(9)], &locator), []);
+}
+
+/// Returns a storage node in each of these zones, on the machines 1, 2 and so on.
+fn storage_in(zones: &[&str]) -> Vec<StorageNodeInfo> {
+    let mut nodes = storage(&[(1, "oak"), (2, "elm"), (3, "ash"), (4, "fir")][..zones.len()]);
+    for (node, zone) in nodes.iter_mut().zip(zones) {
+        node.location.zone = (*zone).to_owned();
+    }
+    nodes
+}
+
+/// Returns metadata nodes on machines without disks, which have reported these zones.
+fn members_in(zones: [Option<&str>; 3]) -> Vec<MetadataNodeInfo> {
+    let mut members = members(&[11, 12, 13]);
+    for (member, zone) in members.iter_mut().zip(zones) {
+        let host = format!("m{}", member.address.node);
+        member.host = Some(host.clone());
+        *member.location =
+            zone.map(|zone| Location { zone: zone.to_owned(), rack: String::new(), host });
+    }
+    members
 }
 
 #[test]
 fn a_majority_in_one_of_three_zones_is_a_problem() {
-    let locations = ["east", "east", "west", "north"]
-        .map(|zone| Location { zone: zone.to_owned(), ..Location::default() });
-    let storage: Vec<_> =
-        (1..=4).map(|machine| at(0, machine).address.ip()).zip(&locations).collect();
+    let storage = storage_in(&["east", "east", "west", "north"]);
+    let problem =
+        |machines: &[u8], storage| indispensable_domain(&members(machines), &Locator::of(storage));
 
     let in_east = Problem::MajorityInOneDomain(DomainKind::Zone, "east".to_owned());
-    assert_eq!(indispensable_domain(&members(&[1, 2, 3]), &storage), Some(in_east));
-    assert_eq!(indispensable_domain(&members(&[1, 3, 4]), &storage), None);
-    assert_eq!(indispensable_domain(&members(&[1, 2, 3]), &storage[..3]), None, "only two zones");
+    assert_eq!(problem(&[1, 2, 3], &storage[..]), Some(in_east));
+    assert_eq!(problem(&[1, 3, 4], &storage[..]), None);
+    assert_eq!(problem(&[1, 2, 3], &storage[..3]), None, "only two zones");
+}
+
+#[test]
+fn all_checks_find_a_machine_without_disks_in_the_zone_that_it_reports() {
+    let storage = storage_in(&["east", "west", "north"]);
+    // Returns the zone that `status` warns of, the spare zones, and the members that go offline
+    // with the zone east.
+    let verdicts = |zones| {
+        let members = members_in(zones);
+        let needed_zone = match indispensable_domain(&members, &Locator::of(&storage)) {
+            Some(Problem::MajorityInOneDomain(DomainKind::Zone, name)) => Some(name),
+            problem => problem.map(|problem| format!("{problem:?}")),
+        };
+        let margin =
+            ServiceLayout::of(&members, &storage, &[]).unwrap().margin(&Default::default());
+        let east = MachineChoice { host: None, zone: Some("east") };
+        let leaving = members_on_hosts(&members, &storage, Some(east), |_| false);
+        (needed_zone, margin.spare(DomainKind::Zone), leaving.len())
+    };
+
+    assert_eq!(verdicts(["east", "west", "south"].map(Some)), (None, 1, 1));
+    assert_eq!(verdicts(["east", "east", "west"].map(Some)), (Some("east".to_owned()), 0, 2));
+    for unknown in [None, Some("")] {
+        assert_eq!(verdicts([Some("east"), Some("west"), unknown]), (Some(String::new()), 0, 2));
+    }
 }
 
 #[test]
@@ -365,7 +409,8 @@ fn a_member_that_is_behind_counts_for_no_majority() {
 fn a_maintenance_must_leave_a_majority_that_works_and_has_space() {
     let mut members = members(&[1, 2, 3]);
     let mut storage = storage(&[(1, "oak"), (2, "elm"), (2, "elm"), (3, "ash")]);
-    let elm = members_on_hosts(&members, &storage, Some("elm"), |_| false);
+    let host = MachineChoice { host: Some("elm"), zone: None };
+    let elm = members_on_hosts(&members, &storage, Some(host), |_| false);
     assert_eq!(elm, BTreeSet::from([NodeId(2)]));
     // Taking down only one of elm's two storage nodes does not affect its metadata node.
     assert_eq!(

@@ -2,6 +2,7 @@
 //! docs/internals/machines.md.
 
 use crate::limit::{DESCRIBED_NODES_MAX, DISK_TEXT_BYTES_MAX};
+use crate::placement::location::Location;
 use crate::types::id::NodeId;
 use crate::types::id::NodeName;
 use derive_more::Display;
@@ -101,6 +102,15 @@ pub struct DescribeHost {
     pub name: String,
     /// The host's new description.
     pub description: HostDescription,
+}
+
+/// Stores the zone and the rack of a host, for its metadata nodes and gateways.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocateHost {
+    /// The name of the host.
+    pub name: String,
+    /// The host's new location; absent if it names neither a zone nor a rack.
+    pub location: Option<Location>,
 }
 
 /// A node, as described by the service on its machine.

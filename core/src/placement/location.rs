@@ -52,7 +52,7 @@ impl DomainKind {
     }
 }
 
-/// The zone, rack and host of a storage node.
+/// The zone, rack and host of a node.
 ///
 /// Nodes without a zone name share one unnamed zone. The same goes for the racks in a zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -137,7 +137,7 @@ pub enum Problem {
     HostDown(HostOutage),
     /// The machine's service reported that this storage node's disk failed.
     DiskFailed(NodeId),
-    /// These gateways are not running.
+    /// These gateways are not running, or do not respond.
     GatewaysDown(Vec<NodeId>),
     /// This many quotas are near their limit for unused bytes in the blobs of edited files.
     ///
@@ -158,7 +158,8 @@ pub enum Problem {
     ChunksNeedOneDomain(Exposure),
     /// The metadata nodes would lose their majority if the zone or rack with this name failed.
     ///
-    /// Reported only if there are enough of them to avoid that.
+    /// Reported only if there are enough of them to avoid that. The name is empty if the cause is
+    /// machines without one.
     MajorityInOneDomain(DomainKind, String),
     /// These storage nodes have not compared their disks with the metadata yet.
     StorageNodesUnchecked(Vec<NodeId>),

@@ -125,6 +125,7 @@ crate::requests! {
         82  set_quota             Once<SetQuota>            => Quota [Client, Metadata] Manage;
         83  show_usage            ShowUsage                 => TargetUsage [Client, Metadata] List;
         84  list_usage            ListUsage                 => UsagePage [Client, Metadata] List;
+        202 list_outer_links      ListOuterLinks            => OuterLinkPage [Client, Metadata] List;
         85  list_quotas           ListQuotas                => QuotaPage [Client, Metadata] User;
         86  check_usage           CheckUsage                => CheckedUsage [Admin, Metadata] Admin;
         87  show_space            ShowSpace                 => Space [Client, Metadata] User;
@@ -210,6 +211,7 @@ crate::requests! {
         150 revoke_invitation     RevokeInvitation          => bool [Admin] Admin;
         151 join                  Join                      => Joined [Joiner, Host] Role;
         152 report_host           ReportHost                => Vec<NodeId> [Host] Role;
+        203 report_located_host   ReportLocatedHost         => Vec<NodeId> [Host] Role;
         153 probe_ports           ProbePorts                => ProbedPorts [Joiner, Host, Client] Role;
         154 renew_certificate     RenewCertificate          => CertificateChain [Joiner] Role;
         155 set_issuer            Once<SetIssuer>           => () [Admin] Admin;

@@ -56,6 +56,7 @@ impl MemberView {
             differs: false,
             fault: None,
             host: None,
+            location: None.into(),
         }
     }
 }

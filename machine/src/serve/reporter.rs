@@ -11,7 +11,7 @@ use dfs_client::{Client, advice};
 use dfs_core::limit::{DESCRIBED_NODES_MAX, DISK_TEXT_BYTES_MAX, HOST_REPORT_INTERVAL_MS};
 use dfs_core::model::{DiskDescription, DiskFault, HostDescription, HostedNode};
 use dfs_core::types::id::{NodeName, Role};
-use dfs_core::wire::metadata::ReportHost;
+use dfs_core::wire::metadata::{ReportHost, ReportLocatedHost};
 use dfs_nodes::settings::{GatewaySettings, MetricsListen, NodeSettings};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,10 +93,8 @@ impl Reporter {
 
             // A failure is not logged here: other parts of the service log why the cluster cannot
             // be reached.
-            let reply = client
-                .joining()
-                .report_host(&ReportHost { description: self.describe(), gateways })
-                .await;
+            let report = self.with_location(ReportHost { description: self.describe(), gateways });
+            let reply = client.joining().report_host(&report).await;
             match reply {
                 // The leader replies with the storage nodes that are silent or refuse chunks.
                 Ok(nodes) => troubled_nodes.extend(nodes.into_iter().map(NodeName::storage)),
@@ -117,7 +115,7 @@ impl Reporter {
     /// Reports that the machine is shutting down, so that repair waits for it to return.
     pub async fn announce_shutdown(&self, client: &Client) {
         let description = HostDescription { is_stopping: true, ..self.describe() };
-        let report = ReportHost { description, gateways: Vec::new() };
+        let report = self.with_location(ReportHost { description, gateways: Vec::new() });
 
         if !matches!(
             timeout(ANNOUNCE_TIMEOUT, client.joining().report_host(&report)).await,
@@ -125,6 +123,10 @@ impl Reporter {
         ) {
             tracing::info!("could not reach a leader to announce the shutdown");
         }
+    }
+
+    fn with_location(&self, report: ReportHost) -> ReportLocatedHost {
+        ReportLocatedHost { report, zone: self.file.zone.clone(), rack: self.file.rack.clone() }
     }
 
     /// Describes the host, with the current devices and faults of its disks.

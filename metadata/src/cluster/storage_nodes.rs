@@ -2,13 +2,13 @@
 
 use super::query;
 use crate::record::NodeRecord;
-use crate::state::{HOST_DESCRIPTIONS, NODES, SECRETS};
+use crate::state::{HOST_DESCRIPTIONS, HOST_LOCATIONS, NODES, SECRETS};
 use crate::table::{StateError, StateOverlay, StateReader};
 use dfs_core::format::encoding::encode;
 use dfs_core::model::token::{StoreKey, TokenSecret};
 use dfs_core::model::{DescribedNodes, NodeMode};
 use dfs_core::placement::class::DiskClass;
-use dfs_core::placement::location::{DomainKind, Domains};
+use dfs_core::placement::location::{DomainKind, Domains, Location};
 use dfs_core::types::checksum::crc32c;
 use dfs_core::types::id::{NodeId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,7 @@ pub struct StorageNodes {
     staying_hosts: usize,
     has_both_classes: bool,
     described: DescribedNodes,
+    host_locations: BTreeMap<String, Location>,
     roster_checksum: u32,
 }
 
@@ -67,6 +68,7 @@ impl StorageNodes {
             has_both_classes,
             roster_checksum,
             described: DescribedNodes::new(HOST_DESCRIPTIONS.range(..).rows(view, usize::MAX)?),
+            host_locations: HOST_LOCATIONS.range(..).rows(view, usize::MAX)?.into_iter().collect(),
             leader_key: secret.as_ref().map(TokenSecret::leader_key),
         })
     }
@@ -78,6 +80,7 @@ impl StorageNodes {
         NODES.is_changed_in(state)
             || SECRETS.is_changed_in(state)
             || HOST_DESCRIPTIONS.is_changed_in(state)
+            || HOST_LOCATIONS.is_changed_in(state)
     }
 
     /// Returns the record of a storage node, or `None` if the node has never registered.
@@ -101,6 +104,12 @@ impl StorageNodes {
     #[must_use]
     pub fn described(&self) -> &DescribedNodes {
         &self.described
+    }
+
+    /// Returns the location that a host has reported, if it names a zone or a rack.
+    #[must_use]
+    pub fn host_location(&self, host: &str) -> Option<Location> {
+        self.host_locations.get(host).cloned()
     }
 
     /// Returns a number that changes when a storage node joins, moves or is removed.

@@ -8,15 +8,15 @@ use crate::cluster::storage_nodes::StorageNodes;
 use crate::cluster::{event, origin, query, returned_lists, revocation};
 use crate::record::{HostRecord, NodeRecord};
 use crate::state::{
-    HOLDERS, HOST_DESCRIPTIONS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction, USED_KEYS,
-    WAITING_KEYS,
+    HOLDERS, HOST_DESCRIPTIONS, HOST_LOCATIONS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES,
+    Transaction, USED_KEYS, WAITING_KEYS,
 };
 use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::limit::{HOST_NODES_MAX, JOINED_NODES_MAX, TROUBLED_NODES_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     CredentialId, Decision, DescribeHost, HostDescription, InvitationInfo, InvitedRole,
-    JoinRefusal, KeyHolder, Maker, NodeMode, RemoveHost, Revoked, numbered_host_name,
+    JoinRefusal, KeyHolder, LocateHost, Maker, NodeMode, RemoveHost, Revoked, numbered_host_name,
 };
 use dfs_core::placement::location::Location;
 use dfs_core::placement::quorum::Topology;
@@ -417,6 +417,19 @@ pub fn describe(
     Ok(())
 }
 
+/// Stores or deletes the location of a host, unless the host was removed meanwhile.
+pub fn locate(
+    tx: &mut Transaction<'_>,
+    LocateHost { name, location }: &LocateHost,
+) -> Result<(), MetadataError> {
+    HOSTS.contains(&tx.state, name.clone())?.ok_or(JoinRefusal::UnknownHost)?;
+    match location {
+        Some(location) => tx.put(HOST_LOCATIONS, name.clone(), location),
+        None => tx.delete(HOST_LOCATIONS, name.clone()),
+    }
+    Ok(())
+}
+
 /// Returns the description of the host with this name, if it has one.
 ///
 /// # Errors
@@ -500,6 +513,9 @@ pub fn remove(
 
     if HOST_DESCRIPTIONS.contains(&tx.state, name.clone())? {
         tx.delete(HOST_DESCRIPTIONS, name.clone());
+    }
+    if HOST_LOCATIONS.contains(&tx.state, name.clone())? {
+        tx.delete(HOST_LOCATIONS, name.clone());
     }
     tx.delete(HOSTS, name.clone());
     Ok(())

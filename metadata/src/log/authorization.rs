@@ -39,6 +39,7 @@ impl Command {
             | Command::SetNodeMode(_)
             | Command::ExcuseMembers(_)
             | Command::DescribeHost(_)
+            | Command::LocateHost(_)
             | Command::ConfirmPosition(_)
             | Command::DiscardChunks(_)
             | Command::AbandonReference(_)

@@ -29,7 +29,7 @@ use crate::cluster::membership::{self, Initialise, RegisterNode};
 use crate::cluster::request::{self, RecordPause, RecordRequest};
 use crate::cluster::returned_lists::{self, RecordListReport};
 use crate::cluster::secret::{self, RecordSealedSecret};
-use crate::cluster::{origin, unlisted, upgrade};
+use crate::cluster::{origin, unlisted};
 use crate::commit::checked::CheckedCommit;
 use crate::commit::resume::{self, TakeOverUpload};
 use crate::commit::small_file::{self, ReserveIds};
@@ -68,6 +68,7 @@ use crate::table::MetadataError;
 use crate::tree::{
     attribute, class, deleted, directory, link, quota, removal, rename, replication,
 };
+use crate::upkeep::format_level;
 use crate::upkeep::lost_claim::{self, TakeClaims};
 use crate::upkeep::reclaim::{self, ReclaimSpace};
 use crate::upkeep::recovery::{self, DiscardChunks};
@@ -91,16 +92,16 @@ use dfs_core::model::{
     DeleteFiles, DeleteObject, DeleteObjects, DeletionResult, DescribeHost, DirectoryInfo,
     DropUnusedClaims, EditSetting, EndSession, EventPlace, ExchangeNames, ExcuseMembers,
     ExpireSession, FileInfo, ForgetLocks, ForgetSessions, Home, ImportKeySecret, KeyParent,
-    KeySecret, ListEntry, MakeDirectory, MakeLink, MapUpload, MirrorGoal, MoveName, MovedName,
-    MultipartId, ObjectVersion, OpenSession, PrepareSnapshots, PrivateKey, Purge, Purged,
-    PutDirectory, RaiseLevel, RecordMirrorCopy, RecordOriginals, RecordPrepared, RecordSetup,
-    RemoveBucket, RemoveDirectory, RemoveHost, RemoveProvider, RemoveUser, ReportStoppedQueue,
-    RequestKey, ReserveInodes, ResumeSession, RevokeAccessKey, RevokeInvitation, RevokeIssuers,
-    Revoked, RootReadiness, SetAttributes, SetBucketLimit, SetBucketMode, SetBucketOwner, SetClaim,
-    SetClass, SetIssuer, SetKeyHost, SetMembership, SetMirroredFacts, SetNodeMode, SetNote,
-    SetPassword, SetProvider, SetQuota, SetReferenceCopies, SetReplication, SetSnapshotSchedule,
-    SkipRevocationLists, SnapshotAction, SnapshotInfo, StoredObject, TakeMirrorSnapshot,
-    TouchFiles,
+    KeySecret, ListEntry, LocateHost, MakeDirectory, MakeLink, MapUpload, MirrorGoal, MoveName,
+    MovedName, MultipartId, ObjectVersion, OpenSession, PrepareSnapshots, PrivateKey, Purge,
+    Purged, PutDirectory, RaiseLevel, RecordMirrorCopy, RecordOriginals, RecordPrepared,
+    RecordSetup, RemoveBucket, RemoveDirectory, RemoveHost, RemoveProvider, RemoveUser,
+    ReportStoppedQueue, RequestKey, ReserveInodes, ResumeSession, RevokeAccessKey,
+    RevokeInvitation, RevokeIssuers, Revoked, RootReadiness, RoundStep, SetAttributes,
+    SetBucketLimit, SetBucketMode, SetBucketOwner, SetClaim, SetClass, SetIssuer, SetKeyHost,
+    SetMembership, SetMirroredFacts, SetNodeMode, SetNote, SetPassword, SetProvider, SetQuota,
+    SetReferenceCopies, SetReplication, SetSnapshotSchedule, SkipRevocationLists, SnapshotAction,
+    SnapshotInfo, StoredObject, TakeMirrorSnapshot, TouchFiles,
 };
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::settings::{ClusterSettings, SettingKey};
@@ -223,7 +224,7 @@ commands! {
     // The cluster and its nodes.
     repeatable Initialise      => (),              membership::initialise;
     repeatable Tick            => (),              tick;
-    once       RaiseLevel      => bool,            upgrade::raise;
+    once       RaiseLevel      => bool,            format_level::raise;
         { level } "raise the format level to {level}";
     once       ChangeSettings  => ClusterSettings, membership::change_settings;
         { changes } "change settings:{}",
@@ -476,6 +477,8 @@ commands! {
     repeatable ConfirmRecovery => bool,            unlisted::confirm;
         { kind } "confirm the recovered {kind}";
     repeatable RecordPause     => (),              request::record_pause;
+    repeatable LocateHost      => (),              host::locate;
+        { name } "locate the host {name}";
 
     [TRIAL]
     once       SetNote         => u64,             user_change::set_note;
@@ -500,6 +503,9 @@ impl Command {
                 basis: SessionBasis::OneTimePassword { .. },
                 ..
             }) => FormatLevel::RELEASE_0_5,
+            Command::AdvanceMirror(AdvanceMirror { step: RoundStep::SplitLinks(_), .. }) => {
+                FormatLevel::RELEASE_0_5
+            }
             Command::CheckedCommit(commit) => commit.level(),
             Command::CheckedBatch(batch) => {
                 let levels = batch.changes.iter().filter_map(|change| match &change.change {

@@ -156,6 +156,7 @@ impl Command {
             | Command::TouchFiles(_)
             | Command::ExcuseMembers(_)
             | Command::DescribeHost(_)
+            | Command::LocateHost(_)
             | Command::OpenSession(_)
             | Command::EndSession(_)
             | Command::ExpireSession(_)

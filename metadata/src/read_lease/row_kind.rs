@@ -110,6 +110,8 @@ impl RowKind {
             | TableId::ExcessTrash
             | TableId::SortedTrash
             | TableId::TrashQueue
+            | TableId::TrashLoss
+            | TableId::TrashMove
             | TableId::ReservedRevocations
             | TableId::SealedSecret
             | TableId::UnconfirmedRecovery
@@ -188,6 +190,7 @@ impl RowKind {
             | TableId::ReplacedSigners
             | TableId::ExcusedMembers
             | TableId::HostDescription
+            | TableId::HostLocation
             | TableId::GrantsNarrowed
             | TableId::LastPause
             | TableId::Scan => None,

@@ -10,12 +10,13 @@ use crate::record::{
     ChangeRecord, ChargeRecord, ClusterRecord, ConsoleSessionRecord, Counters, DelegationRecord,
     DirectoryGrants, EntryTarget, ExcusedMembers, ExpiredLocks, ExpiredSession, ExtentRecord,
     FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexedGrant, InodeRecord,
-    InodeReservation, IssuerRecord, KeptAs, KeptVersion, LeaseHolderRecord, MultipartRecord,
-    NodeRecord, OldVersion, OriginRecord, OriginalRecord, Overdraft, PastKey, PastNumbers, PastRow,
-    PauseRecord, ProviderRecord, RecoveryRecord, ReplacedSigners, RequestRecord, Resource,
-    RootRecord, SealedSecretRecord, SecretRecord, SessionRecord, SettingsRecord, SetupEntryRecord,
-    SetupRecord, SortedTrash, StoreCensus, TrashKey, TrashRecord, TreeDelegations, TreeUsage,
-    UnconfirmedBucket, UploadRecord, UserDelegations, UserRecord,
+    InodeReservation, IssuerRecord, KeptAs, KeptVersion, LeaseHolderRecord, LossSlot,
+    MultipartRecord, NodeRecord, OldVersion, OriginRecord, OriginalRecord, Overdraft, PastKey,
+    PastNumbers, PastRow, PauseRecord, ProviderRecord, RecoveryRecord, ReplacedSigners,
+    RequestRecord, Resource, RootRecord, SealedSecretRecord, SecretRecord, SessionRecord,
+    SettingsRecord, SetupEntryRecord, SetupRecord, SortedTrash, StoreCensus, TrashKey, TrashMove,
+    TrashRecord, TreeDelegations, TreeUsage, UnconfirmedBucket, UploadRecord, UserDelegations,
+    UserRecord,
 };
 use crate::repair::RecordedNeed;
 use crate::repair::scan::ScanRecord;
@@ -26,6 +27,7 @@ use dfs_core::model::{
     KeyHolder, MultipartId, PartInfo, Principal, Quota, ReceiptRecord, Revoked, Rights, SetupItem,
     SnapshotInfo, WithdrawalKind,
 };
+use dfs_core::placement::location::Location;
 use dfs_core::placement::survival::Weakness;
 use dfs_core::types::id::{
     BlobNumber, CommitNumber, DelegationId, GroupId, HolderId, InodeId, KeyId, NodeId, RequestId,
@@ -402,6 +404,12 @@ tables! {
     136 UNCONFIRMED_RECOVERY: Table<WithdrawalKind, ()> => UnconfirmedRecovery;
     /// The latest pause of the leader, which does not count towards the age of requests.
     137 LAST_PAUSE: Table<(), PauseRecord> => LastPause;
+    /// The totals of the trash items that have expired or were purged, by slot.
+    138 TRASH_LOSSES: Table<u32, LossSlot> => TrashLoss;
+    /// The moves of directories whose trash items do not all have their new names yet.
+    139 TRASH_MOVES: Queue<TrashMove> => TrashMove;
+    /// The location of each host that has reported a zone or a rack.
+    140 HOST_LOCATIONS: Table<String, Location> => HostLocation;
 }
 
 /// Implements [`Record`] for types that have one version.
@@ -411,8 +419,9 @@ macro_rules! records {
 
 // Records that override `is_sound` implement `Record` in their own modules.
 records! {
+    Location,
     SealedSecretRecord,
-    SortedTrash,
+    LossSlot, SortedTrash,
     AccessKeyRecord, AccountRecord, ArrivalRecord, BlobNumber, BlobShare, BucketInfo, BucketName,
     CensusRecord, ChargeRecord, ClusterRecord, ClusterTime, CommitNumber, Counters,
     DelegationId, DelegationRecord, DeletedSettings, DirectoryGrants, EntryTarget, Event,
@@ -422,14 +431,14 @@ records! {
     MultipartRecord, NodeRecord, OldVersion, OriginRecord, OriginalRecord, Overdraft, PartInfo,
     PauseRecord,
     PastNumbers, PastRow, Quota, ReceiptRecord, RecoveryRecord, ReplacedSigners, RequestId,
-    RequestRecord, Revoked, Rights, RootRecord, ScanRecord, SecretRecord, SessionRecord,
+    RequestRecord, Revoked, Rights, ScanRecord, SecretRecord, SessionRecord,
 
     SetupEntryRecord,
     SetupItem,
     SetupRecord,
     SnapshotInfo,
     StoreCensus, TrashKey,
-    TrashRecord, TreeDelegations, TreeUsage, UnconfirmedBucket, UploadRecord, UserDelegations, ProviderRecord, ConsoleSessionRecord, String, bool,
+    TrashMove, TreeDelegations, TreeUsage, UnconfirmedBucket, UploadRecord, UserDelegations, ProviderRecord, ConsoleSessionRecord, String, bool,
     u64,
 }
 
@@ -437,7 +446,15 @@ impl Record for InodeRecord {
     const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
 }
 
+impl Record for RootRecord {
+    const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
+}
+
 impl Record for SettingsRecord {
+    const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
+}
+
+impl Record for TrashRecord {
     const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
 }
 

@@ -6,8 +6,10 @@ use super::quota::{bytes, files};
 use super::*;
 use dfs_core::limit::UPLOAD_EXPIRY_MIN_MS;
 use dfs_core::model::{
-    DescribeHost, ExcuseMembers, HostDescription, InvitedRole, JoinRefusal, KeyHolder, OwnerChange,
+    DescribeHost, ExcuseMembers, HostDescription, InvitedRole, JoinRefusal, KeyHolder, LocateHost,
+    OwnerChange,
 };
+use dfs_core::placement::location::Location;
 use dfs_core::types::id::{KeyId, NodeName, Role, SessionId};
 
 #[test]
@@ -232,4 +234,21 @@ fn only_a_host_that_has_joined_gets_a_description() {
 
     machine.apply(describe("oak")).unwrap();
     assert_eq!(host_description(&machine.state, "oak").unwrap(), Some(description));
+}
+
+#[test]
+fn only_a_host_that_has_joined_gets_a_location() {
+    let mut machine = Machine::at_level(FormatLevel::RELEASE_0_5, 3);
+    invite(&mut machine, 1, InvitedRole::Storage, 1);
+    machine.apply(enrolment(1, 10, &[(Role::Storage, 12)])).unwrap();
+    let east = Location { zone: "east".to_owned(), rack: String::new(), host: "oak".to_owned() };
+
+    let unknown = LocateHost { name: "unknown".to_owned(), location: Some(east.clone()) };
+    assert_eq!(machine.apply(unknown), Err(JoinRefusal::UnknownHost.into()));
+
+    for location in [Some(east), None] {
+        machine.apply(LocateHost { name: "oak".to_owned(), location: location.clone() }).unwrap();
+        let nodes = crate::StorageNodes::read(&machine.state).unwrap();
+        assert_eq!(nodes.host_location("oak"), location);
+    }
 }

@@ -172,6 +172,28 @@ fn a_node_takes_its_earlier_disk_back_with_its_data() {
 }
 
 #[test]
+fn machines_without_disks_count_in_their_zone() {
+    let site = Site::new();
+    site.run(1, &format!("init --data a1 --same-disk --zone west {}", site.host(1))).succeeds();
+    site.start(1);
+    site.until_reachable(1);
+    for (machine, role, options) in [
+        (2, "metadata", "--zone east"),
+        (3, "metadata", "--zone east"),
+        (4, "storage", "--zone east --data a4 --same-disk"),
+        (5, "storage", "--zone north --data a5 --same-disk"),
+    ] {
+        site.join(machine, &site.invite(role), options).succeeds();
+        site.start(machine);
+    }
+
+    let warning = "would stop without the zone \"east\"";
+    wait_until("status names the zone", || site.admin("status").stdout.contains(warning));
+    assert_eq!(site.json("status")["service"]["zones"], 0);
+    site.admin("maintenance --zone east").fails(6, "the cluster would stop");
+}
+
+#[test]
 fn hosts_are_drained_and_removed_as_a_whole() {
     let site = Site::with_three_machines();
     site.join(4, &site.invite("storage"), "--data a4 b4 --same-disk --zone west").succeeds();

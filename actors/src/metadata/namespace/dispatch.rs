@@ -93,7 +93,14 @@ impl NamespaceServer<'_> {
             ListLevel => leader.read(client, move |access| meta::list_level(access, &request)),
             ListUploads => leader.read(client, move |access| meta::list_uploads(access, &request)),
             ListExtents => files.list_extents(request, client),
-            ListDeleted => files.list_deleted(request, client),
+            ListDeleted => async move {
+                // The task that reclaims space also moves the trash.
+                let result = files.list_deleted(request, client).await;
+                if result == Err(Refusal::TrashMoving) {
+                    node.freed.wake();
+                }
+                result
+            },
             Once<DeleteFile> => raft.write_for(client, request),
             Once<DeleteFiles> => raft.write_for(client, request),
             Once<MoveName> => raft.write_for(client, request),
@@ -184,6 +191,7 @@ impl NamespaceServer<'_> {
             }),
             ShowUsage => leader.read(client, move |access| meta::show_usage(access, &request)),
             ListUsage => leader.read(client, move |access| meta::list_usage(access, &request)),
+            ListOuterLinks => leader.read(client, move |access| meta::list_outer_links(access, &request)),
             ListQuotas => leader.read(client, move |access| meta::list_quotas(access, &request)),
             CheckUsage => leader.read(client, move |access| meta::check_usage(access, &request)),
             ShowSpace => files.survey.space(request, client, deadline),
@@ -297,7 +305,8 @@ impl NamespaceServer<'_> {
             ListInvitations => identity.invitations(),
             RevokeInvitation => raft.write_for(client, request),
             Join => identity.join(request, sender),
-            ReportHost => cluster.report_host(request, sender, deadline),
+            ReportHost => cluster.report_host(request, None, sender, deadline),
+            ReportLocatedHost => cluster.report_host(request.report, Some([request.zone, request.rack]), sender, deadline),
             ProbePorts => identity.probe(request, sender),
             RenewCertificate => identity.renew_certificate(request, sender),
             Once<SetIssuer> => identity.set_issuer(request, client),

@@ -3,6 +3,7 @@
 
 use super::Admin;
 use crate::files::error::ClientError;
+use dfs_core::health::MachineChoice;
 use dfs_core::placement::location::Location;
 use dfs_core::types::id::NodeName;
 use dfs_core::wire::metadata::StorageNodeInfo;
@@ -90,18 +91,13 @@ impl Admin<'_> {
     /// No storage node matches.
     pub async fn storage_nodes_at(
         self,
-        host: Option<&str>,
-        zone: Option<&str>,
+        machines: MachineChoice<'_>,
     ) -> Result<Vec<StorageNodeInfo>, NodeLookupError> {
-        let matches =
-            |filter: Option<&str>, name: &String| filter.is_none_or(|filter| filter == name);
         let mut nodes = self.nodes().await?.storage;
-        nodes.retain(|info| {
-            matches(host, &info.location.host) && matches(zone, &info.location.zone)
-        });
+        nodes.retain(|info| machines.includes(&info.location));
 
         if nodes.is_empty() {
-            return Err(if host.is_some() {
+            return Err(if machines.host.is_some() {
                 NodeLookupError::EmptyHost
             } else {
                 NodeLookupError::EmptyZone

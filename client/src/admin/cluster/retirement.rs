@@ -7,10 +7,12 @@ use dfs_core::health::maintenance::{
     MaintenanceRisk, check_left, find_member_risk, find_risk, members_on_hosts,
     other_unchecked_node,
 };
+use dfs_core::health::{Locator, MachineChoice};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::{self, NodeSpace};
 use dfs_core::placement::erasure::SpreadShortage;
+use dfs_core::placement::location::Location;
 use dfs_core::placement::quorum::{Topology, WriteQuorum};
 use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::types::time::ClusterTime;
@@ -282,23 +284,20 @@ impl Admin<'_> {
         Ok(())
     }
 
-    /// Returns the metadata nodes that go offline together with `host` or with `storage`.
+    /// Returns the metadata nodes that go offline together with `machines`.
     ///
-    /// A metadata node goes offline with `storage` if that list includes all storage nodes of its
-    /// host.
-    pub async fn members_beside(
+    /// A node whose zone is unknown counts as being in the chosen one.
+    pub async fn members_on(
         self,
-        host: Option<&str>,
-        storage: &[NodeId],
+        machines: MachineChoice<'_>,
     ) -> Result<BTreeSet<NodeId>, ClientError> {
         let nodes = self.nodes().await?;
-        let mut members = members_on_hosts(&nodes.metadata, &nodes.storage, host, |node| {
-            storage.contains(&node.address.node)
-        });
+        let mut members =
+            members_on_hosts(&nodes.metadata, &nodes.storage, Some(machines), |_| false);
 
-        // Also search the owners of the certified keys: a host without storage nodes appears only
-        // in that list.
-        if host.is_some() {
+        // Also search the owners of the certified keys: a host whose service has never reported
+        // appears only in that list.
+        if let MachineChoice { host: host @ Some(_), zone: None } = machines {
             let holders = match Joining(self.0).holders().await {
                 Err(ClientError::Refused(Refusal::NotPermitted)) => Vec::new(),
                 holders => holders?,
@@ -382,28 +381,34 @@ impl Admin<'_> {
         self.excuse(nodes.into_iter().map(NodeName::metadata).collect(), until).await
     }
 
-    /// Puts a host's gateways into maintenance for `time`, and returns their names.
-    ///
-    /// A `time` of zero ends the maintenance.
+    /// Returns the gateways that are known to be on `machines`.
+    pub async fn gateways_on(
+        self,
+        machines: MachineChoice<'_>,
+    ) -> Result<Vec<NodeName>, ClientError> {
+        let nodes = self.nodes().await?;
+        let locator = Locator::of(&nodes.storage);
+        let gateways = nodes.gateways.iter().filter(|gateway| {
+            let location = locator.gateway(gateway).location;
+            machines.includes(&Location { host: gateway.host.clone(), ..location })
+        });
+        Ok(gateways
+            .map(|gateway| NodeName { role: Role::Gateway, id: gateway.address.node })
+            .collect())
+    }
+
+    /// Puts `gateways` into maintenance for `time`. A `time` of zero ends the maintenance.
     pub async fn excuse_gateways(
         self,
-        host: &str,
+        gateways: &[NodeName],
         time: Duration,
-    ) -> Result<Vec<NodeName>, ClientError> {
-        let status = self.status().await?;
-        let gateways: Vec<_> = status
-            .gateways
-            .iter()
-            .filter(|gateway| gateway.host == host)
-            .map(|gateway| NodeName { role: Role::Gateway, id: gateway.address.node })
-            .collect();
-
+    ) -> Result<(), ClientError> {
         if !gateways.is_empty() {
-            let until =
-                if time.is_zero() { MAINTENANCE_ENDED } else { status.cluster_time.plus(time) };
-            self.excuse(gateways.clone(), until).await?;
+            let now = self.status().await?.cluster_time;
+            let until = if time.is_zero() { MAINTENANCE_ENDED } else { now.plus(time) };
+            self.excuse(gateways.to_vec(), until).await?;
         }
-        Ok(gateways)
+        Ok(())
     }
 
     /// Records a maintenance of metadata nodes or gateways.

@@ -5,6 +5,7 @@ use crate::operator::report::moment::span;
 use crate::operator::report::words::disk_failure;
 use crate::operator::report::{mirror_command, mirror_copy_text, mirror_name, rfc3339};
 use dfs_core::advice;
+use dfs_core::format::FormatLevel;
 use dfs_core::health::{MACHINES_MIN, SPACE_LOW_PERCENT};
 use dfs_core::limit::{REPLICATION_MAX, SESSIONS_MAX};
 use dfs_core::model::WithdrawalKind;
@@ -422,6 +423,22 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             }),
         ),
         Reported::ChunksNeedOneDomain(exposure) => exposed_chunks(*exposure, summary),
+        Reported::MajorityInOneDomain(kind, name) if name.is_empty() => (
+            format!(
+                "the cluster may stop without one {0}, because metadata nodes have no known {0}",
+                kind.word()
+            ),
+            if summary.level < FormatLevel::RELEASE_0_5 {
+                advise("finish the upgrade, so that machines without disks report their location")
+                    .run("upgrade status")
+            } else {
+                advise(format!(
+                    "set {} in machine.toml on their machines, and restart the service",
+                    kind.word()
+                ))
+                .run("nodes")
+            },
+        ),
         Reported::MajorityInOneDomain(kind, name) => (
             format!(
                 "the cluster would stop without the {} \"{name}\", because the remaining metadata \
@@ -667,7 +684,8 @@ fn gateways_down(nodes: &[NodeId], summary: &ClusterSummary) -> (String, Remedy)
             .collect(),
     );
 
-    let remedy = advise("start the service on that machine; check it there").run("doctor");
+    let remedy =
+        advise("start or restart the service on that machine; check it there").run("doctor");
     (format!("no S3 requests are served by {names}"), remedy)
 }
 

@@ -101,12 +101,14 @@ pub struct GatewayInfo {
     pub address: NodeAddress,
     /// The name of the gateway's machine.
     pub host: String,
-    /// False if the gateway is not running, or its machine has stopped reporting.
+    /// False if the gateway has exited or hangs, or its machine has stopped reporting.
     ///
     /// Absent until a new leader receives the machine's first report.
     pub is_running: Option<bool>,
     /// True while the gateway's host is in maintenance.
     pub is_excused: bool,
+    /// The location that the machine's service has reported, if it names a zone or a rack.
+    pub location: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<Location>>,
 }
 
 impl GatewayInfo {
@@ -151,6 +153,8 @@ pub struct MetadataNodeInfo {
     pub fault: Option<MemberFault>,
     /// The name of the node's machine, if that machine's service has reported it.
     pub host: Option<String>,
+    /// The location that the machine's service has reported, if it names a zone or a rack.
+    pub location: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<Location>>,
 }
 
 /// A fault of a metadata node.

@@ -126,3 +126,14 @@ pub struct ReportHost {
     /// The gateways that are running on the machine.
     pub gateways: Vec<crate::types::id::NodeId>,
 }
+
+/// A [`ReportHost`] with the machine's location. A leader of 0.4.0 knows only the plain one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportLocatedHost {
+    /// The rest of the report.
+    pub report: ReportHost,
+    /// The name of the machine's zone, or empty.
+    pub zone: String,
+    /// The name of its rack, or empty.
+    pub rack: String,
+}

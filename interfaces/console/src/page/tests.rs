@@ -93,6 +93,7 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
         host: name.to_owned(),
         is_running: Some(false),
         is_excused: false,
+        location: None.into(),
     }];
 
     let mut growth = Growth::default();
@@ -141,6 +142,7 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     let trash = DeletedPage {
         files: entries.iter().flat_map(trash_items).collect(),
         next: Some(name.into()),
+        ..DeletedPage::default()
     };
 
     let chunk = |index: u32| {

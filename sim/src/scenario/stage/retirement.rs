@@ -4,6 +4,7 @@ use super::{Nodes, Stage, require};
 use crate::workload::held_upload::HeldUpload;
 use crate::workload::sleeper::Sleeper;
 use dfs_client::FileName;
+use dfs_core::health::MachineChoice;
 use dfs_core::types::time::ClusterTime;
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -76,7 +77,7 @@ pub async fn ask_for_reboot(stage: &Stage<'_>, member: Nodes, refusal: Option<&s
         let node = stage.find(member).await?[0];
         let admin = stage.observer().admin();
         let host = stage.cluster().machine(node)?.address().to_string();
-        let members = admin.members_beside(Some(&host), &[]).await?;
+        let members = admin.members_on(MachineChoice { host: Some(&host), zone: None }).await?;
 
         // Only the metadata nodes on this host take part, so the list of storage nodes is
         // empty.

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Requests that are sent at intervals, whatever programs do. No budget counts them.
 const PERIODIC_REQUESTS: [&str; 5] =
-    ["renew_leases", "renew_session", "report_host", "report_writes", "who_leads"];
+    ["renew_leases", "renew_session", "report_located_host", "report_writes", "who_leads"];
 /// The start of a line in the metrics that counts requests of clients.
 const REQUESTS_PREFIX: &str = "dfs_requests_total{service=\"namespace\",method=\"";
 /// The wait before counters are read, so that requests in the background have finished.

@@ -2,9 +2,11 @@
 
 use super::ClusterServer;
 use crate::metadata::namespace::identity::Sender;
+use dfs_core::format::FormatLevel;
 use dfs_core::limit::{DESCRIBED_NODES_MAX, HOST_SILENCE_MS};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::{DescribeHost, DescribedNode, DescribedNodes};
+use dfs_core::model::{DescribeHost, DescribedNode, DescribedNodes, LocateHost};
+use dfs_core::placement::location::Location;
 use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{GatewayInfo, Health, ReportHost};
@@ -53,9 +55,12 @@ impl ClusterServer<'_> {
     }
 
     /// Records a host's report. Returns the host's storage nodes that are offline or refuse writes.
+    ///
+    /// `domains` has the names of the host's zone and rack. A service of 0.4.0 sends none.
     pub(crate) async fn report_host(
         &self,
         report: ReportHost,
+        domains: Option<[String; 2]>,
         sender: Sender,
         deadline: Instant,
     ) -> Result<Vec<NodeId>, Refusal> {
@@ -67,9 +72,10 @@ impl ClusterServer<'_> {
         // Identify the host by its key, and ignore nodes that do not belong to it.
         let read = move |view: &StateView| {
             let (name, host) = meta::host_of(view, sender.key)?;
-            Ok::<_, MetadataError>((meta::host_description(view, &name)?, name, host))
+            let level = meta::format_level(view)?;
+            Ok::<_, MetadataError>((meta::host_description(view, &name)?, name, host, level))
         };
-        let (stored_description, name, host) = self.raft.read(read).await?;
+        let (stored_description, name, host, level) = self.raft.read(read).await?;
         description.nodes.retain(|node| host.nodes.contains_key(&node.name));
 
         let storage_nodes = description.nodes.iter().filter(|node| node.name.role == Role::Storage);
@@ -100,7 +106,17 @@ impl ClusterServer<'_> {
         });
 
         if stored_description.as_ref() != Some(&description) {
-            self.raft.write(DescribeHost { name, description }).await?;
+            self.raft.write(DescribeHost { name: name.clone(), description }).await?;
+        }
+        if let Some([zone, rack]) = domains.filter(|_| level >= FormatLevel::RELEASE_0_5) {
+            // An invalid name in `machine.toml` leaves the location unknown, which `status` shows.
+            let is_valid = Location::is_name(&zone) && Location::is_name(&rack);
+            let has_names = !zone.is_empty() || !rack.is_empty();
+            let location =
+                (is_valid && has_names).then(|| Location { zone, rack, host: name.clone() });
+            if registered_nodes.host_location(&name) != location {
+                self.raft.write(LocateHost { name, location }).await?;
+            }
         }
 
         let unhealthy_nodes = status.iter().filter(|(_, status)| {
@@ -141,6 +157,7 @@ impl ClusterServer<'_> {
             .values()
             .filter(|entry| entry.node.name.role == Role::Gateway)
             .take(DESCRIBED_NODES_MAX);
+        let registry = self.raft.storage_nodes();
 
         self.with_contacts(|contacts, is_grace_period_over| {
             let describe = |gateway: &DescribedNode| {
@@ -157,6 +174,7 @@ impl ClusterServer<'_> {
                     host: gateway.host.clone(),
                     is_running,
                     is_excused: in_maintenance.contains(&id),
+                    location: registry.host_location(&gateway.host).into(),
                 }
             };
             Ok(gateways.map(describe).collect())

@@ -36,9 +36,11 @@ impl ClusterServer<'_> {
         let progress = self.raft.member_progress();
         let leader = leadership.leader.map(|leader| leader.node);
         let differing_members = self.raft.differing_members();
+        let registry = self.raft.storage_nodes();
 
         let describe = |address: NodeAddress| {
             let progress = progress.get(&address.node);
+            let host = described.0.get(&NodeName::metadata(address.node)).map(|node| &node.host);
             MetadataNodeInfo {
                 address,
                 leads: leader == Some(address.node),
@@ -49,10 +51,8 @@ impl ClusterServer<'_> {
                 is_behind: progress.is_some_and(|progress| progress.is_behind),
                 differs: differing_members.contains(&address.node),
                 fault: progress.and_then(|progress| progress.fault),
-                host: described
-                    .0
-                    .get(&NodeName::metadata(address.node))
-                    .map(|node| node.host.clone()),
+                host: host.cloned(),
+                location: host.and_then(|host| registry.host_location(host)).into(),
             }
         };
 

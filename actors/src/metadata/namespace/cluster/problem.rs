@@ -175,22 +175,15 @@ impl ClusterServer<'_> {
 
         let registry = self.raft.storage_nodes();
         let removed = registry.on_removed_hosts().filter(|_| counts_removed);
-        let locations: Vec<_> = nodes
-            .registered
-            .iter()
-            .chain(removed)
-            .map(|node| (node.address.ip(), &node.location))
-            .collect();
-        let hosts: Vec<_> = locations
-            .iter()
-            .map(|(address, location)| (*address, location.host.as_str()))
-            .collect();
+        let disks = nodes.registered.iter().chain(removed);
+        let locator =
+            health::Locator(disks.map(|node| (node.address.ip(), &node.location)).collect());
         let members_with_full_disks = self.raft.full_members();
         let mut problems = health::member_problems(
             nodes.metadata,
             &members_with_full_disks,
             &removed_members,
-            &hosts,
+            &locator,
         );
 
         let low_members = self.raft.low_members();
@@ -198,7 +191,7 @@ impl ClusterServer<'_> {
             problems.push(Problem::MetadataDisksLow(low_members));
         }
 
-        problems.extend(health::indispensable_domain(nodes.metadata, &locations));
+        problems.extend(health::indispensable_domain(nodes.metadata, &locator));
 
         let loads: Vec<_> = nodes
             .alive()

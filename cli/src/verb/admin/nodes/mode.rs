@@ -9,7 +9,9 @@ use dfs_client::operation::descent;
 use dfs_client::report::moment::{parse_span, span};
 use dfs_client::report::survival_text;
 use dfs_client::{Client, NodeChoice, PreparedDescent, ShellCommand, advice};
+use dfs_core::health::{Locator, MachineChoice};
 use dfs_core::operator::descent::{Ancestor, Descendant, Fate};
+use dfs_core::placement::location::DomainKind;
 use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::metadata::{NodeMode, StorageNodeInfo};
@@ -147,7 +149,12 @@ impl NodeArgs {
             return Ok(vec![client.admin().storage_node(name).await?]);
         }
 
-        Ok(client.admin().storage_nodes_at(self.host.as_deref(), self.zone.as_deref()).await?)
+        Ok(client.admin().storage_nodes_at(self.machines()).await?)
+    }
+
+    /// Returns the machines that the options select, unless they name a single node.
+    fn machines(&self) -> MachineChoice<'_> {
+        MachineChoice { host: self.host.as_deref(), zone: self.zone.as_deref() }
     }
 }
 
@@ -191,6 +198,8 @@ struct MaintenanceTargets {
     nodes: Vec<StorageNodeInfo>,
     /// The metadata nodes on the selected hosts.
     members: BTreeSet<NodeId>,
+    /// The gateways on the selected hosts.
+    gateways: Vec<NodeName>,
 }
 
 impl MaintenanceArgs {
@@ -200,7 +209,7 @@ impl MaintenanceArgs {
     /// maintenance.
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| {
-            let MaintenanceTargets { nodes, members } = self.targets(client).await?;
+            let MaintenanceTargets { nodes, members, gateways } = self.targets(client).await?;
             if let Some(info) = nodes.iter().find(|info| info.mode == NodeMode::Draining) {
                 let node = NodeName::storage(info.address.node);
                 return Err(Failure::refused(format_args!("{node} is draining")).hint(advice!(
@@ -214,10 +223,15 @@ impl MaintenanceArgs {
                 if !members.is_empty() {
                     client.admin().excuse_members(members, ClusterTime(0)).await?;
                 }
-                self.excuse_gateways(client, Duration::ZERO).await?;
+                client.admin().excuse_gateways(&gateways, Duration::ZERO).await?;
                 return activate(client, &names_of(&nodes)).await;
             }
 
+            if let Some(zone) = &self.target.zone {
+                for member in unlocated_members(client, &members).await? {
+                    note(format_args!("the zone of {member} is unknown, so it may be in {zone}"));
+                }
+            }
             if self.force {
                 client.admin().force_maintenance(&ids_of(&nodes), &members, self.time).await?;
             } else {
@@ -227,7 +241,8 @@ impl MaintenanceArgs {
                     .await?;
             }
 
-            for gateway in self.excuse_gateways(client, self.time).await? {
+            client.admin().excuse_gateways(&gateways, self.time).await?;
+            for gateway in gateways {
                 note(format_args!(
                     "{gateway} can be offline for {} without raising an alert",
                     span(self.time)
@@ -252,52 +267,52 @@ impl MaintenanceArgs {
         })
     }
 
-    /// Returns the selected storage nodes, and the metadata nodes on the selected hosts.
+    /// Returns the selected storage nodes, and the other nodes on the selected hosts.
     ///
     /// Fails if the options select no node at all, not even a gateway.
     async fn targets(&self, client: &Client) -> Result<MaintenanceTargets, Failure> {
-        let admin = client.admin();
-        let host = self.target.host.as_deref();
+        let nodes = self.target.nodes(client).await;
 
-        match self.target.nodes(client).await {
-            // A storage node that was selected by name goes offline alone.
-            Ok(nodes) if self.target.node.is_some() => {
-                Ok(MaintenanceTargets { nodes, members: BTreeSet::new() })
-            }
-            // A whole host or zone takes its metadata nodes (`members`) offline too.
-            Ok(nodes) => {
-                let members = admin.members_beside(host, &ids_of(&nodes)).await?;
-                Ok(MaintenanceTargets { nodes, members })
-            }
-            // A host without disks has no storage nodes, but may have a metadata node or a gateway.
-            Err(failure) if failure.kind == FailureKind::NotFound && host.is_some() => {
-                let members = admin.members_beside(host, &[]).await?;
-                let has_gateway = admin
-                    .nodes()
-                    .await?
-                    .gateways
-                    .iter()
-                    .any(|gateway| Some(&*gateway.host) == host);
-                if members.is_empty() && !has_gateway {
+        // A storage node that was selected by name goes offline alone.
+        if self.target.node.is_some() {
+            let members = BTreeSet::new();
+            return Ok(MaintenanceTargets { nodes: nodes?, members, gateways: Vec::new() });
+        }
+
+        let machines = self.target.machines();
+        let members = client.admin().members_on(machines).await?;
+        let gateways = client.admin().gateways_on(machines).await?;
+        let nodes = match nodes {
+            // A host or zone without disks may still have other nodes. A member whose zone is
+            // unknown does not show that the zone exists.
+            Err(failure) if failure.kind == FailureKind::NotFound => {
+                let doubtful_members = match machines.zone {
+                    Some(_) => unlocated_members(client, &members).await?.len(),
+                    None => 0,
+                };
+                if members.len() == doubtful_members && gateways.is_empty() {
                     return Err(failure);
                 }
-                Ok(MaintenanceTargets { nodes: Vec::new(), members })
+                Vec::new()
             }
-            Err(failure) => Err(failure),
-        }
+            nodes => nodes?,
+        };
+        Ok(MaintenanceTargets { nodes, members, gateways })
     }
+}
 
-    /// Puts the gateways on `--host` into maintenance for `time`, and returns their names.
-    ///
-    /// A `time` of zero ends their maintenance.
-    async fn excuse_gateways(
-        &self,
-        client: &Client,
-        time: Duration,
-    ) -> Result<Vec<NodeName>, Failure> {
-        let Some(host) = &self.target.host else { return Ok(Vec::new()) };
-        Ok(client.admin().excuse_gateways(host, time).await?)
-    }
+/// Returns those of the metadata nodes `members` whose zone is unknown.
+async fn unlocated_members(
+    client: &Client,
+    members: &BTreeSet<NodeId>,
+) -> Result<Vec<NodeName>, Failure> {
+    let nodes = client.admin().nodes().await?;
+    let locator = Locator::of(&nodes.storage);
+    let unlocated = nodes.metadata.iter().filter(|member| {
+        members.contains(&member.address.node)
+            && locator.member(member).domain(DomainKind::Zone).is_none()
+    });
+    Ok(unlocated.map(|member| NodeName::metadata(member.address.node)).collect())
 }
 
 impl RemoveArgs {

@@ -72,6 +72,7 @@ pub use admin::cluster::{
 };
 pub use admin::deletion::{Deletion, Excerpt};
 pub use admin::effective_access::EffectiveAccess;
+pub use admin::hard_links::OuterLinks;
 pub use admin::invitation::{InvalidInvitation, Invitation};
 pub use admin::joining::Joining;
 pub use admin::mirror::{
@@ -84,7 +85,7 @@ pub use admin::rollback::{IncompleteRollback, Rollback, RollbackRequest};
 pub use admin::selection::Selection;
 pub use admin::setting_edit::SettingEdits;
 pub use admin::sign_on::SignOn;
-pub use admin::trash::{EarlierOperation, Restoration, RestoreScope, Trash, TrashTally};
+pub use admin::trash::{EarlierOperation, Restoration, RestoreScope, Trash, TrashGap, TrashTally};
 pub use admin::verification::{
     AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport,
 };

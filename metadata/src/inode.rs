@@ -35,6 +35,8 @@ pub mod retention;
 pub mod scope;
 pub mod sharing;
 pub mod trash;
+pub mod trash_loss;
+pub mod trash_move;
 pub mod unfinished;
 pub mod usage;
 pub mod version;

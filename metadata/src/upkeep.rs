@@ -1,6 +1,7 @@
 //! Maintenance that no client requests: expiry, space reclamation and metadata recovery.
 
 pub mod early_freeing;
+pub mod format_level;
 pub mod lost_claim;
 pub mod reclaim;
 pub mod recovery;

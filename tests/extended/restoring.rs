@@ -65,6 +65,29 @@ async fn readers_fail_if_their_snapshot_is_taken_again_under_its_name() {
 }
 
 #[test]
+fn the_trash_of_a_moved_directory_is_listed_restored_and_purged_at_its_new_path() {
+    let cluster = Cluster::shared();
+    let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>());
+    for directory in ["following/other/in", "following/top/out"] {
+        cluster.put(&format!("{directory}/kept"), b"kept");
+        cluster.put(&format!("{directory}/gone"), b"gone");
+        run(&format!("rm {directory}/gone")).succeeds();
+    }
+    run("mv following/other/in following/top/came").succeeds();
+    run("mv following/top/out following/went").succeeds();
+
+    let listing = run("list --deleted following/top").succeeds().stdout;
+    assert!(listing.contains("top/came/gone") && !listing.contains("out/"), "{listing}");
+    run("purge -r following/top --yes").succeeds();
+    run("undelete -r following/top").fails(3, "no deleted file");
+    run("undelete -r following/other").fails(3, "no deleted file");
+
+    let report = run("undelete -r following/went").succeeds().stderr;
+    assert!(!report.contains("warning"), "{report}");
+    assert_eq!(cluster.get("following/went/gone"), b"gone");
+}
+
+#[test]
 fn deleting_a_directory_with_a_snapshot_advises_deleting_the_snapshot() {
     let cluster = Cluster::shared();
     cluster.run(&["mkdir", "undeletable"]).succeeds();

@@ -2,7 +2,9 @@
 
 use dfs_core::types::checksum::ChunkSums;
 use dfs_tests::chunk_writer::ChunkWriter;
-use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, bytes, wait_until};
+use dfs_tests::cluster::{
+    Cluster, CommandResult, TIMEOUT, add_user, bytes, executable, wait_until,
+};
 use dfs_tests::metrics::{metrics, sample};
 use serde_json::{Value, json};
 use std::fs;
@@ -137,22 +139,7 @@ async fn a_chunk_that_is_written_with_the_token_of_a_finished_upload_is_deleted(
 }
 
 #[test]
-fn undelete_warns_if_a_quota_may_have_freed_part_of_a_removal() {
-    let cluster = Cluster::shared();
-    cluster.put("tight-trash/d/file", &bytes(900 * KIB, 1));
-    let warns = || {
-        run(&cluster, "rm -r tight-trash/d --yes").succeeds();
-        run(&cluster, "undelete -r tight-trash/d").succeeds().stderr.contains("may be missing")
-    };
-
-    run(&cluster, "mkdir tight-trash/kept").succeeds();
-    assert!(!warns());
-    run(&cluster, "quota tight-trash --bytes 1MiB --yes").succeeds();
-    assert!(warns());
-}
-
-#[test]
-fn undelete_warns_of_a_quotas_purge_after_the_risk_has_ended() {
+fn undelete_warns_any_user_of_a_quotas_purge_but_not_of_a_whole_removal() {
     let cluster = Cluster::shared();
     run(&cluster, "mkdir freed-trash").succeeds();
     run(&cluster, "quota freed-trash --bytes 1MiB --yes").succeeds();
@@ -169,6 +156,18 @@ fn undelete_warns_of_a_quotas_purge_after_the_risk_has_ended() {
     });
     run(&cluster, "quota freed-trash --bytes 100MiB --yes").succeeds();
 
-    let report = run(&cluster, "undelete -r freed-trash/d").succeeds().stderr;
-    assert!(report.contains("may be missing"), "{report}");
+    let client_file = add_user(&cluster, "restorer");
+    run(&cluster, "grant freed-trash --user restorer --allow list,read,write").succeeds();
+    let warns = |options: &[&str]| {
+        let mut command = executable();
+        command.args(["undelete", "-r", "freed-trash/d"]).args(options);
+        command.env("DFS_CLUSTER", &client_file);
+        CommandResult::run(command).stderr.contains("may be missing")
+    };
+    assert!(warns(&[]));
+    assert!(warns(&["--since", "1h"]) && warns(&["--as-of", "1h"]));
+
+    run(&cluster, "rm -r freed-trash/d --yes").succeeds();
+    assert!(!warns(&[]));
+    assert_eq!(cluster.names("freed-trash/d/").len(), 1);
 }

@@ -7,6 +7,7 @@ mod purging;
 mod restoration;
 mod restoring;
 
+pub use freeing::TrashGap;
 pub use purging::TrashTally;
 pub use restoration::{EarlierOperation, Restoration, RestoreScope};
 

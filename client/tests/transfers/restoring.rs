@@ -2,9 +2,12 @@
 
 use crate::fake::Cluster;
 use crate::finding::{download, named, upload};
-use dfs_client::{Client, EarlierOperation, Replace, Restoration, RestoreScope, WallTime};
+use dfs_client::{
+    Client, ClientError, EarlierOperation, OperationId, Replace, Restoration, RestoreScope,
+    TrashGap, WallTime,
+};
 use dfs_core::limit::DELETED_DIRECTORIES_MAX;
-use dfs_core::model::IfExists;
+use dfs_core::model::{IfExists, NameMatch};
 use dfs_core::wire::metadata::{FileAttributes, ListDeleted, ListEntry};
 use std::time::Duration;
 
@@ -88,6 +91,39 @@ async fn the_last_operation_is_undone_with_its_directories_and_links() {
         "restoring its entries does not change the time of a directory"
     );
     assert_eq!(client.tree().stat(named("p/app.db")).await.unwrap().links, 2);
+}
+
+#[tokio::test]
+async fn a_file_is_not_restored_without_its_private_directory() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    create_tree(&client).await;
+    delete(&client, "p/").await;
+    client.tree().trash().purge("p/", NameMatch::Whole).await.unwrap();
+
+    let name = named("p/app.db");
+    let result = client.tree().trash().restore(&name, name.clone(), Replace::Never).await;
+    assert!(matches!(result, Err(ClientError::PrivateDirectoryGone { .. })), "{result:?}");
+}
+
+#[tokio::test]
+async fn only_a_restore_that_reaches_an_expired_file_reports_a_gap() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    let tree = client.tree().in_operation(OperationId(1));
+    for name in ["p/expired", "p/last", "p/later"] {
+        upload(&client, name, 1).await.unwrap();
+    }
+    for name in ["p/expired", "p/last"] {
+        tree.delete(named(name), None).await.unwrap();
+        cluster.metadata.pass_time(12 * 60 * MINUTE);
+    }
+    client.tree().delete(named("p/later"), None).await.unwrap();
+
+    for gap in [None, Some(TrashGap::Partial)] {
+        let restoration = restore(&client, RestoreScope::LastOperation).await;
+        assert_eq!((restoration.files, restoration.gap), (1, gap));
+    }
 }
 
 #[tokio::test]

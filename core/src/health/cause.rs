@@ -88,6 +88,7 @@ impl Refusal {
             | Refusal::TokenInvalid
             | Refusal::BackupGone
             | Refusal::TrashFull
+            | Refusal::TrashMoving
             | Refusal::TooManyExtents { .. }
             | Refusal::CopiesLost
             | Refusal::PreparedForOtherTarget

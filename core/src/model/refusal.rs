@@ -574,6 +574,9 @@ pub enum Refusal {
         "after a recovery, the cluster serves only administrators until one confirms the rights"
     )]
     RightsUnconfirmed,
+    /// The trash of a directory that was moved does not have its new names yet.
+    #[error("the trash of a moved directory is still being updated")]
+    TrashMoving,
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.
@@ -633,6 +636,7 @@ impl Refusal {
                 | Refusal::WaitingForKey
                 | Refusal::Internal
                 | Refusal::TrashFull
+                | Refusal::TrashMoving
                 | Refusal::RevocationsAwaited { .. }
                 | Refusal::RightsUnconfirmed
                 | Refusal::Unknown { is_retryable: true, .. }

@@ -51,7 +51,7 @@ pub fn put(tx: &mut Transaction<'_>, key: TrashKey, record: &TrashRecord) {
 
     tx.put(TRASH, key, record);
     // Index the item by path, if users can list it.
-    if let Some(index_key) = record.listed_as(key) {
+    for index_key in record.listed_as(key) {
         tx.put(REMOVED, index_key, &key.at);
     }
 
@@ -82,7 +82,7 @@ pub fn take(tx: &mut Transaction<'_>, key: TrashKey) -> Result<TrashRecord, Stat
     let record = TRASH.referred(&tx.state, key)?;
 
     tx.delete(TRASH, key);
-    if let Some(index_key) = record.listed_as(key) {
+    for index_key in record.listed_as(key) {
         tx.delete(REMOVED, index_key);
     }
 

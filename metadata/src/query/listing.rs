@@ -15,7 +15,7 @@ use dfs_core::types::id::InodeId;
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::Timestamp;
 use dfs_core::wire::metadata::{
-    DeletedPage, EntryPage, ListDeleted, ListFiles, ListLevel, ListUploads, UploadList,
+    DeletedPage, EntryPage, ListDeleted, ListFiles, ListLevel, ListUploads, TrashLosses, UploadList,
 };
 use std::cmp::Reverse;
 
@@ -103,18 +103,21 @@ pub fn list_deleted(
     let prefixes = access.listable_with(&request.prefix, Right::ListHistory)?.into_iter();
     let mut prefixes = prefixes.filter(|prefix| !request.whole_name || *prefix == request.prefix);
 
-    // Return the first non-empty page among the subtrees that the caller may list.
+    // Return the first non-empty page among the subtrees that the caller may list. It also has the
+    // losses of the empty ones.
+    let mut losses = Some(TrashLosses::default());
     while let Some(prefix) = prefixes.next() {
         let subtree_request = ListDeleted { prefix, ..request.clone() };
         let page = deleted::list_deleted(access.view, &access.requester, now, &subtree_request)?;
+        losses = losses.zip(page.losses.0).map(|(earlier, later)| earlier.join(later));
         if !page.files.is_empty() || page.next.is_some() {
             // At the end of this subtree, point the cursor at the start of the next one.
             let next =
                 page.next.or_else(|| Some(REMOVED.encode(&(prefixes.next()?, Reverse(u64::MAX)))));
-            return Ok(DeletedPage { next, ..page });
+            return Ok(DeletedPage { files: page.files, next, losses: losses.into() });
         }
     }
-    Ok(DeletedPage { files: Vec::new(), next: None })
+    Ok(DeletedPage { losses: losses.into(), ..DeletedPage::default() })
 }
 
 /// Returns one page of the open uploads.

@@ -2,12 +2,14 @@
 
 use super::{ChangeId, EntryTarget, MarkedDirectories, VersionId};
 use crate::table::Key;
+use dfs_core::format::{Added, FormatLevel};
 use dfs_core::model::{RemovalReason, TrashParent};
-use dfs_core::types::id::OperationId;
+use dfs_core::types::id::{InodeId, OperationId};
 use dfs_core::types::name::{FileName, NameBytes};
-use dfs_core::types::time::{ClusterTime, WallTime};
+use dfs_core::types::time::{ClusterTime, Timestamp, WallTime};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use strum::VariantArray;
 
 /// How long the trash keeps an item.
@@ -60,6 +62,62 @@ pub struct TrashRecord {
     pub stored_bytes: u64,
     /// The directories on the path in `origin`, from the top down, or empty if they are unknown.
     pub parents: Vec<TrashParent>,
+    /// The item's present place, if a directory took it along and `origin` had to stay.
+    pub moved: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<TrashPlace>>,
+}
+
+/// A path at which a trash item is listed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrashPlace {
+    /// The full path.
+    pub name: FileName,
+    /// The directories on that path, from the top down, or empty if they are unknown.
+    pub parents: Vec<TrashParent>,
+}
+
+/// A directory's move, which the items that were removed below it have yet to follow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrashMove {
+    /// The directory that was moved.
+    pub directory: InodeId,
+    /// Its old path, with a trailing slash.
+    pub from: NameBytes,
+    /// Its new place.
+    pub to: TrashPlace,
+    /// True if the items keep their origins, and get the new paths as second names.
+    pub keeps_origin: bool,
+    /// The last row of the index of removed names that has been handled.
+    pub after: Option<Vec<u8>>,
+}
+
+/// A slot of the hash table of the items that the trash has lost.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LossSlot {
+    /// The lost items of operations or directories, by their hashes.
+    pub entries: BTreeMap<u64, LostSpan>,
+    /// The total of the entries that did not fit. They end before all that are left.
+    pub merged: Option<LostSpan>,
+}
+
+/// The bounds of some trash items that have expired or were purged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostSpan {
+    /// The lowest item number.
+    pub first: u64,
+    /// The highest item number.
+    pub last: u64,
+    /// When that last item was removed.
+    pub at: Timestamp,
+}
+
+impl LostSpan {
+    /// Returns the bounds of these items and the `other` ones.
+    #[must_use]
+    pub fn join(self, other: Option<LostSpan>) -> LostSpan {
+        let other = other.unwrap_or(self);
+        let later = if other.last > self.last { other } else { self };
+        LostSpan { first: self.first.min(other.first), ..later }
+    }
 }
 
 /// The content of a trash item.
@@ -77,6 +135,8 @@ pub enum TrashItem {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrashOrigin {
     /// The full path. It is stored because the parent directory may be removed too.
+    ///
+    /// It follows a directory that is moved, unless that sets [`TrashRecord::moved`].
     pub name: FileName,
     /// Whether the item was deleted, replaced or overwritten.
     pub reason: RemovalReason,
@@ -89,19 +149,32 @@ pub struct TrashOrigin {
 impl TrashRecord {
     /// Returns an item without an origin and without bytes.
     pub fn new(item: TrashItem, marked: MarkedDirectories) -> TrashRecord {
-        TrashRecord { item, origin: None, marked, stored_bytes: 0, parents: Vec::new() }
+        let moved = None.into();
+        TrashRecord { item, origin: None, marked, stored_bytes: 0, parents: Vec::new(), moved }
     }
 
-    /// Returns the key of this item in the index of removed names, if users can list it.
-    pub fn listed_as(&self, key: TrashKey) -> Option<(NameBytes, Reverse<u64>)> {
-        if key.retention != Retention::Grace {
-            return None;
-        }
+    /// Returns the path and the parents of the item's origin.
+    pub fn origin_place(&self) -> Option<TrashPlace> {
+        Some(TrashPlace { name: self.origin.as_ref()?.name.clone(), parents: self.parents.clone() })
+    }
 
-        let name = &self.origin.as_ref()?.name;
+    /// Returns the item's place after all moves of its directories.
+    pub fn current_place(&self) -> Option<TrashPlace> {
+        self.moved.0.clone().or_else(|| self.origin_place())
+    }
+
+    /// Returns one of the item's paths as it is listed: with a trailing slash for a directory.
+    pub fn listed_name(&self, name: &FileName) -> NameBytes {
         let is_directory = matches!(self.item, TrashItem::Entry(EntryTarget::Directory(_)));
-        // A directory is listed with a trailing slash.
-        Some((if is_directory { name.prefix() } else { name.into() }, Reverse(key.number)))
+        if is_directory { name.prefix() } else { name.into() }
+    }
+
+    /// Returns the keys of this item in the index of removed names, if users can list it.
+    pub fn listed_as(&self, key: TrashKey) -> Vec<(NameBytes, Reverse<u64>)> {
+        let origin = self.origin.iter().map(|origin| &origin.name);
+        let names = origin.chain(self.moved.iter().map(|place| &place.name));
+        let names = names.filter(|_| key.retention == Retention::Grace);
+        names.map(|name| (self.listed_name(name), Reverse(key.number))).collect()
     }
 }
 

@@ -173,7 +173,10 @@ impl Listing<'_> {
 
             let key = TrashKey { retention: Retention::Grace, at, number: *number };
             let record = TRASH.referred(self.view, key)?;
-            if !self.requester.sees(self.view, &record)? {
+            // References have the names of their origins, so skip an item's second name.
+            let is_moved_name =
+                record.moved.iter().any(|place| record.listed_name(&place.name) == *name);
+            if is_moved_name || !self.requester.sees(self.view, &record)? {
                 continue;
             }
 

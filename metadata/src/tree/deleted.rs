@@ -1,17 +1,21 @@
 //! Lists and purges trash items by name.
 
 use super::path;
-use crate::cluster::{event, query};
+use crate::cluster::{event, query, upgrade};
 use crate::inode::excess_trash::{self, TrashStep};
 use crate::inode::requester::Requester;
 use crate::inode::trash::RemovalGrace;
-use crate::inode::{account, description, inodes, mark, quota, trash, unfinished, usage};
+use crate::inode::trash_loss::{self, LossReport};
+use crate::inode::{
+    account, description, inodes, mark, quota, trash, trash_move, unfinished, usage,
+};
 use crate::record::{
     InodePlace, InodeRecord, MarkedDirectories, OldVersion, Retention, TrashItem, TrashKey,
-    TrashOrigin, TrashRecord, VersionId, VersionRecord,
+    TrashOrigin, TrashPlace, TrashRecord, VersionId, VersionRecord,
 };
 use crate::state::{EXCESS_TRASH, INODES, OLD_VERSIONS, PURGE_EVENTS, REMOVED, TRASH, Transaction};
 use crate::table::{MetadataError, PageBudget, ReadScope, RowScan, StateError, StateReader};
+use dfs_core::format::FormatLevel;
 use dfs_core::limit::{
     FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_DELAY_MS, PURGE_PASSED_MAX,
 };
@@ -26,6 +30,8 @@ use std::time::Duration;
 
 /// The longest encoding of an item's parent: a variable-length id, and a flag.
 const ENCODED_PARENT_BYTES_MAX: usize = 11;
+/// The suffix of a purge's cursor if the requests since the first row have found nothing to do.
+const IDLE_SUFFIX: &[u8] = &[0];
 
 /// Returns true if an inode can get a new name, because it is neither purged nor expired.
 pub fn can_link(record: &InodeRecord, grace: &RemovalGrace) -> bool {
@@ -53,18 +59,41 @@ impl<'p> RemovedNames<'p> {
         }
     }
 
-    /// Notes the directories in which a deferred removal would add a matching item.
-    fn note_directories(&self, view: &dyn StateReader) -> Result<(), StateError> {
-        // A removed directory's own item comes from its parent, which this lookup reads.
+    /// Returns the prefix up to its last slash.
+    fn parent_path(&self) -> &'p [u8] {
         let slash = self.prefix.iter().rposition(|byte| *byte == b'/');
-        let parent_path = &self.prefix[..slash.map_or(0, |slash| slash + 1)];
+        &self.prefix[..slash.map_or(0, |slash| slash + 1)]
+    }
 
-        match path::directory_at(view, InodeId::ROOT, parent_path)? {
+    /// Makes the request wait for deferred removals and for moves that would add a matching item.
+    fn await_changes(&self, view: &dyn StateReader) -> Result<(), MetadataError> {
+        // A removed directory's own item comes from its parent, which this lookup reads.
+        match path::directory_at(view, InodeId::ROOT, self.parent_path())? {
             Some(directory) if self.whole_name => view.note_summary(directory),
             Some(directory) => view.note_scope(ReadScope::Tree(directory)),
             None => {}
         }
+
+        if trash_move::is_pending(view, self.prefix)? {
+            return Err(Refusal::TrashMoving.into());
+        }
         Ok(())
+    }
+
+    /// Returns the item's place with the listed `name`, unless `requester` finds it at another.
+    ///
+    /// An exact name always finds an origin, because a lookup by id returns that name.
+    fn place(
+        &self,
+        view: &dyn StateReader,
+        requester: &Requester,
+        item: &TrashRecord,
+        name: &NameBytes,
+    ) -> Result<Option<TrashPlace>, StateError> {
+        let is_moved = trash_move::is_seen_as_moved(view, requester, item)?;
+        let moved = item.moved.0.clone().filter(|_| is_moved);
+        let origin = item.origin_place().filter(|_| !is_moved || self.whole_name);
+        Ok(moved.into_iter().chain(origin).find(|place| item.listed_name(&place.name) == *name))
     }
 
     /// Returns the name and trash key of the next matching item.
@@ -93,8 +122,8 @@ pub fn list_deleted(
     requester: &Requester,
     now: Timestamp,
     request: &ListDeleted,
-) -> Result<DeletedPage, StateError> {
-    let mut page = DeletedPage { files: Vec::new(), next: None };
+) -> Result<DeletedPage, MetadataError> {
+    let mut page = DeletedPage::default();
     if request.prefix.len() > NAME_BYTES_MAX + 1 {
         return Ok(page);
     }
@@ -105,18 +134,29 @@ pub fn list_deleted(
     let mut cursor = None;
     let mut names =
         RemovedNames::new(&request.prefix, request.whole_name, request.after.as_deref());
-    names.note_directories(view)?;
+    names.await_changes(view)?;
+    let mut losses = LossReport::read(view, names.parent_path(), now)?;
 
     while let Some((name, key)) = names.next(view)? {
         // Earlier removals of the same name have expired too.
         if request.whole_name && grace.is_over(key) {
             break;
         }
-        if !requester.is_privileged && !requester.sees(view, &TRASH.referred(view, key)?)? {
+        let item = TRASH.referred(view, key)?;
+        if !requester.sees(view, &item)? {
             continue;
         }
 
-        let file = if grace.is_over(key) { None } else { restorable(view, key, &grace, now)? };
+        let origin = item.origin.as_ref().ok_or_else(|| TRASH.damaged(key))?;
+        let mut file = None;
+        if let Some(place) = names.place(view, requester, &item, &name)? {
+            file = restorable(view, key, &item, place, &grace, now)?;
+            match file {
+                Some(_) => losses.check_operation(view, key, origin)?,
+                None => losses.add_lost(key, origin),
+            }
+        }
+
         let has_space = if let Some(file) = &file {
             budget.take(file.entry.bytes() + file.parents.len() * ENCODED_PARENT_BYTES_MAX)
         } else {
@@ -133,22 +173,29 @@ pub fn list_deleted(
         cursor = Some(REMOVED.encode(&(name, Reverse(key.number))));
     }
 
+    let is_recorded = upgrade::format_level(view)? >= FormatLevel::RELEASE_0_5;
+    *page.losses = is_recorded.then(|| losses.finish());
     Ok(page)
 }
 
 /// Describes a trash item, or returns `None` if it cannot be restored.
 ///
-/// That happens when the file was purged under another of its names.
+/// That happens when it has expired, or the file was purged under another of its names.
 fn restorable(
     view: &dyn StateReader,
     key: TrashKey,
+    item: &TrashRecord,
+    TrashPlace { name, parents }: TrashPlace,
     grace: &RemovalGrace,
     now: Timestamp,
 ) -> Result<Option<DeletedFile>, StateError> {
-    let TrashRecord { item, origin, parents, marked, .. } = TRASH.referred(view, key)?;
-    let TrashOrigin { name, reason, operation, at } = origin.ok_or_else(|| TRASH.damaged(key))?;
+    if grace.is_over(key) {
+        return Ok(None);
+    }
+    let &TrashOrigin { reason, operation, at, .. } =
+        item.origin.as_ref().ok_or_else(|| TRASH.damaged(key))?;
 
-    let (written_at, entry) = match item {
+    let (written_at, entry) = match item.item {
         TrashItem::Entry(target) => {
             match inodes::get(view, target.inode())?.filter(|record| can_link(record, grace)) {
                 Some(record) => (
@@ -173,7 +220,7 @@ fn restorable(
     let removed_ms = whole_milliseconds(now.since(Timestamp { cluster: key.at, wall: at }));
     let left_ms = whole_milliseconds(grace.left(key));
     let written_ms = written_at.map(|time| whole_milliseconds(now.since(time)));
-    let certain_ms = certain_time(view, key, &marked, grace)?.map(whole_milliseconds);
+    let certain_ms = certain_time(view, key, &item.marked, grace)?.map(whole_milliseconds);
     Ok(Some(DeletedFile {
         entry,
         operation,
@@ -212,7 +259,7 @@ pub fn purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<Purged, Metada
         return Err(Refusal::Malformed.into());
     }
 
-    let PurgeBatch { items, is_full, has_more } = select_for_purge(tx, request)?;
+    let PurgeBatch { items, is_full, has_more, resume_after } = select_for_purge(tx, request)?;
     let mut purged = Purged { more: has_more, ..Purged::default() };
     let mut budget = FREED_VERSIONS_PER_ENTRY_MAX;
     let mut cursor = None;
@@ -225,7 +272,7 @@ pub fn purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<Purged, Metada
         cursor = Some(REMOVED.encode(&(name, Reverse(key.number))));
     }
 
-    Ok(Purged { next: cursor.filter(|_| is_full), ..purged })
+    Ok(Purged { next: cursor.filter(|_| is_full).or(resume_after), ..purged })
 }
 
 /// The trash items that one request purges.
@@ -235,6 +282,8 @@ struct PurgeBatch {
     is_full: bool,
     /// True if the client must repeat the request.
     has_more: bool,
+    /// The cursor, if the search has stopped among items that have moved to other paths.
+    resume_after: Option<Vec<u8>>,
 }
 
 /// Selects the next trash items to purge.
@@ -248,7 +297,7 @@ fn select_for_purge(
 ) -> Result<PurgeBatch, MetadataError> {
     let mut names =
         RemovedNames::new(&request.prefix, request.whole_name, request.after.as_deref());
-    names.note_directories(&tx.state)?;
+    names.await_changes(&tx.state)?;
     let requester = Requester::of(tx)?;
     let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
     let after_ms = tx.cluster()?.settings.purge_after_ms;
@@ -259,14 +308,24 @@ fn select_for_purge(
     let mut forbidden_items = 0;
     let mut young_items = 0;
     let mut served_items = 0;
+    let mut moved_items = 0;
+    let mut resume_after = None;
 
     while young_items + served_items <= PURGE_PASSED_MAX
         && let Some((name, key)) = names.next(&tx.state)?
     {
+        let item = TRASH.referred(&tx.state, key)?;
+        if names.place(&tx.state, &requester, &item, &name)?.is_none() {
+            moved_items += 1;
+            if moved_items == PURGE_PASSED_MAX {
+                resume_after = Some(REMOVED.encode(&(name, Reverse(key.number))));
+                break;
+            }
+            continue;
+        }
+
         if !requester.is_privileged
-            && !requester
-                .on_trash_item(&tx.state, &TRASH.referred(&tx.state, key)?)?
-                .has(Right::Manage)
+            && !requester.on_trash_item(&tx.state, &item)?.has(Right::Manage)
         {
             forbidden_items += 1;
             if forbidden_items > PURGE_PASSED_MAX {
@@ -280,7 +339,7 @@ fn select_for_purge(
             continue;
         }
 
-        if let TrashItem::Version(id) = TRASH.referred(&tx.state, key)?.item
+        if let TrashItem::Version(id) = item.item
             && unfinished::is_served(&tx.state, id)?
         {
             served_items += 1;
@@ -299,9 +358,19 @@ fn select_for_purge(
     }
 
     // If items were too recent to purge, make the client ask again, so that a later request fails
-    // and reports them. They may be before the cursor, so the last request has none.
-    let has_more = is_full || young_items > 0 || request.after.is_some();
-    Ok(PurgeBatch { items, is_full, has_more })
+    // and reports them. They may be before the cursor, so the last pass starts without one.
+    let is_idle_cursor = |cursor: &[u8]| {
+        tx.state.level >= FormatLevel::RELEASE_0_5
+            && cursor.strip_suffix(IDLE_SUFFIX).is_some_and(|key| REMOVED.decode_key(key).is_ok())
+    };
+    let is_idle = items.is_empty() && request.after.as_deref().is_none_or(is_idle_cursor);
+    let needs_another_pass = request.after.is_some() && !is_idle;
+    let has_more = is_full || young_items > 0 || resume_after.is_some() || needs_another_pass;
+
+    if is_idle && let Some(cursor) = &mut resume_after {
+        cursor.extend(IDLE_SUFFIX);
+    }
+    Ok(PurgeBatch { items, is_full, has_more, resume_after })
 }
 
 /// Purges a batch of items of directories whose trash exceeds their quota.
@@ -373,6 +442,7 @@ pub fn purge_item(
 ) -> Result<(), MetadataError> {
     // Take the item out, and put it back below with the short retention of purged items.
     let item = trash::take(tx, key)?;
+    trash_loss::record(tx, key, &item)?;
 
     // Treat all items that are due at once as equally old. Each batch then sorts after the
     // tombstones of the earlier ones.

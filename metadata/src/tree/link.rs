@@ -1,9 +1,11 @@
 //! Gives an existing inode a name, to create a hard link or to restore it from the trash.
 
 use super::path::NameLookup;
-use super::{deleted, entries, path, removal, versioning};
+use super::{class, deleted, entries, path, removal, versioning};
 use crate::inode::trash::RemovalGrace;
-use crate::inode::{bucket, description, fence, hold, inodes, mark, past, trash, usage};
+use crate::inode::{
+    bucket, description, fence, hold, inodes, mark, past, trash, trash_move, unfinished, usage,
+};
 use crate::record::{DirectoryState, EntryTarget, InodeBody, InodePlace};
 use crate::state::Transaction;
 use crate::table::MetadataError;
@@ -73,15 +75,19 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
 
     // Take the restored name out of the trash. The file's other removed names stay there, so that
     // they can be restored too.
+    let removal = if directory.is_some() { None } else { trash::removal_of(tx, &link, target)? };
     let trash_key = match record.place {
-        InodePlace::Trash(key) if directory.is_some() => Some(key),
-        InodePlace::Trash(key) => trash::removal_of(tx, &link, target)?.or(Some(key)),
-        _ => trash::removal_of(tx, &link, target)?,
+        InodePlace::Trash(key) => removal.or(Some(key)),
+        _ => removal,
     };
     if let Some(key) = trash_key {
-        trash::take(tx, key)?;
+        let item = trash::take(tx, key)?;
+        if directory.is_some() {
+            trash_move::follow_restore(tx, id, &item, &link)?;
+        }
     }
 
+    let was_nameless = record.is_nameless();
     record.place = match record.place {
         InodePlace::Linked { count: LINKS_MAX.., .. } => return Err(Refusal::TooManyLinks.into()),
         InodePlace::Linked { first, count } => {
@@ -102,8 +108,15 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
             InodeBody::Directory(DirectoryState { is_kept: true, longest: 0, deepest: 0, ..state });
     }
 
+    let restored_state = record.unfinished.filter(|_| removal.is_some());
     inodes::stamp_name(tx, &mut record);
+    if let Some(state) = restored_state {
+        *record.unfinished = Some(unfinished::after_restore(tx, id, state)?);
+    }
     inodes::put(tx, id, &record)?;
+    if was_nameless {
+        class::adopt(tx, id, None)?;
+    }
     Ok(description::entry(&tx.state, id, path.name.clone(), record))
 }
 

@@ -4,7 +4,7 @@
 
 use super::path::NameLookup;
 use super::{entries, path, policy, removal};
-use crate::inode::{arrival, bucket, description, fence, inodes, mark, usage};
+use crate::inode::{arrival, bucket, description, fence, inodes, mark, quota, trash_move, usage};
 use crate::record::{EntryTarget, InodePlace, InodeRecord, Link};
 use crate::state::Transaction;
 use crate::table::MetadataError;
@@ -125,6 +125,13 @@ fn relink(
     }
     let new = entries::add(tx, to, target, record.directory())?;
     bucket::check_move(tx, target, old.directory, new.directory)?;
+    if record.directory().is_some() {
+        quota::check_moved_links(tx, id, old.directory, new.directory)?;
+    }
+
+    if record.directory().is_some() {
+        trash_move::follow_rename(tx, id, old, &new)?;
+    }
 
     // The inode stores its first link. Further links are in the link table.
     match &mut record.place {

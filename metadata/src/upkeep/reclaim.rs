@@ -30,7 +30,9 @@ use crate::cluster::query;
 use crate::commit::upload::UploadRecords;
 use crate::commit::{extent_map, multipart, upload};
 use crate::inode::trash::RemovalGrace;
-use crate::inode::{extent_removal, hold, inodes, reclaimable, trash, unfinished, version};
+use crate::inode::{
+    extent_removal, hold, inodes, reclaimable, trash, trash_loss, trash_move, unfinished, version,
+};
 use crate::record::{
     InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, UploadRecord,
 };
@@ -89,6 +91,7 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
     }
     early_freeing::purge(tx, &command.early_items)?;
     made_progress |= expire_trash(tx)?;
+    made_progress |= trash_move::advance(tx)?;
     made_progress |= deletion::advance(tx)?;
     made_progress |= freed::delete_groups(tx)?;
     made_progress |= reclaimable::catch_up(tx)?;
@@ -244,6 +247,7 @@ fn expire(
     extent_budget: &mut usize,
 ) -> Result<(), MetadataError> {
     let item = trash::take(tx, key)?;
+    trash_loss::record(tx, key, &item)?;
     let expired_key = TrashKey { retention: Retention::Expired, ..key };
 
     // The removal functions return false if the budget ran out. The item then goes back into the

@@ -164,11 +164,10 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
             } else {
                 ""
             };
-            removed_names.push((
-                NameBytes::concat(&[origin.name.as_bytes(), slash.as_bytes()]),
-                key.number,
-                key.at,
-            ));
+            for name in record.moved.iter().map(|place| &place.name).chain([&origin.name]) {
+                let name = NameBytes::concat(&[name.as_bytes(), slash.as_bytes()]);
+                removed_names.push((name, key.number, key.at));
+            }
         }
     }
 

@@ -440,6 +440,8 @@ impl StateTables {
             Some(
                 StateRecord::ReservedRevocations(..)
                 | StateRecord::SealedSecret(..)
+                | StateRecord::TrashLoss(..)
+                | StateRecord::TrashMove(..)
                 | StateRecord::UnconfirmedRecovery(..),
             ) => {}
             Some(StateRecord::ExcessTrash(key, ())) => set_key(&mut self.excess_trash, key, exists),

@@ -29,13 +29,10 @@ fn missing_parents_come_back_as_they_were() {
         mkdir name; rmdir name; setfacl -d -m u:1002:rwx .
 
         $DFS snapshot restore $PREFIX monday snapshot/pay --yes
-        $DFS undelete $PREFIX/{{name,moved,both}}/pay; $DFS undelete --id $id
-        for name in snapshot name id moved both; do
+        $DFS undelete $PREFIX/{{name,elsewhere,gone}}/pay; $DFS undelete --id $id
+        for name in snapshot name id elsewhere gone; do
             soon has '700 1001' $name; is secret cat $name/pay; is '' getfacl -sR $name
-        done
-
-        private lost; rm lost/pay; mv lost purged; rmdir purged; $DFS purge -r $PREFIX/purged --yes
-        fails 'was a private directory' $DFS undelete $PREFIX/lost/pay"#
+        done"#
     ));
 }
 

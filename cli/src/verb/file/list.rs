@@ -8,7 +8,7 @@ use crate::command::name_argument::any_prefix;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_reader;
 use crate::view::json;
-use crate::view::output::print;
+use crate::view::output::{note, print};
 use crate::view::table::Table;
 use crate::view::terminal::{Stream, Tone};
 use clap::{ArgAction, Args};
@@ -189,7 +189,7 @@ impl CommonArgs {
             let prefix = selection.text();
             let after = after.cloned();
             let request = ListDeleted { prefix, whole_name: selection.is_file(), after, limit };
-            let DeletedPage { files, next } = client.tree().list_deleted_page(&request).await?;
+            let DeletedPage { files, next, .. } = client.tree().list_deleted_page(&request).await?;
             Ok((files, next))
         };
 
@@ -283,7 +283,15 @@ impl CommonArgs {
             },
             if_none: if self.long { "no files\n" } else { "" },
         };
-        self.print_pages(&format, selections, fetch_page, if self.json { "{" } else { "" }).await
+        self.print_pages(&format, selections, fetch_page, if self.json { "{" } else { "" }).await?;
+
+        for selection in selections.iter().filter(|selection| !selection.is_file()) {
+            if client.tree().is_partly_hidden(&selection.text()).await.unwrap_or(false) {
+                note("listed only the way to your directories: you may not list the other entries");
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Prints the unfinished uploads after the file listing. With `--json`, continues the same

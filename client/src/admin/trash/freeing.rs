@@ -1,71 +1,107 @@
-//! Tells whether the trash may have freed a part of the deletions that are being undone.
-//!
-//! A freed item leaves nothing in the trash, so the evidence is in the remaining items and in the
-//! event log.
+//! Decides whether the trash has lost a part of the removals that are being undone.
 
-use crate::admin::cluster::Admin;
-use crate::admin::joining::Joining;
-use crate::files::error::{ClientError, ErrorKind};
-use crate::files::tree::Tree;
-use dfs_core::model::Decision;
-use dfs_core::types::id::InodeId;
-use dfs_core::types::time::whole_milliseconds;
-use dfs_core::wire::metadata::DeletedFile;
-use std::collections::BTreeMap;
+use dfs_core::types::id::OperationId;
+use dfs_core::wire::metadata::{LostItem, TrashLosses};
+use std::collections::BTreeSet;
 
-/// How long one event goes on counting freed files, in milliseconds.
-const EVENT_SPAN_MS: u64 = 24 * 60 * 60 * 1000;
-/// The longest pause between two deletions of one operation, in milliseconds.
-const OPERATION_PAUSE_MS: u64 = 60 * 1000;
-/// The author of the events about a quota's purges.
-const QUOTA: &str = "a quota";
+/// Why a restoration may lack files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TrashGap {
+    /// Some of the selected removals have expired, or were purged or freed early.
+    Partial,
+    /// That has happened to a deletion that is not older than the operation that was undone.
+    Later,
+    /// The cluster has format level 4, which does not record it.
+    Unknown,
+}
 
-/// The directories whose trash was freed early, each with the least possible age of that.
-///
-/// The ages are in milliseconds. The root stands for the whole selection.
+/// The losses that the pages of a listing have reported.
 #[derive(Debug, Default)]
-pub(super) struct EarlyFreeings(BTreeMap<InodeId, u64>);
+pub(super) struct ListedLosses {
+    is_unknown: bool,
+    /// The number of the latest lost deletion.
+    last_deletion: Option<u64>,
+    operations: BTreeSet<OperationId>,
+    has_deletion_since_cutoff: bool,
+    has_replacement_since_cutoff: bool,
+}
 
-impl EarlyFreeings {
-    /// Reads the event log for a restoration of `prefix`. Finds nothing if the user may not read it.
-    pub(super) async fn read(tree: &Tree, prefix: &[u8]) -> Result<EarlyFreeings, ClientError> {
-        let events = match Admin(&tree.client).events(0).await {
-            Ok(events) => events,
-            Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-            Err(_) => Vec::new(),
+impl ListedLosses {
+    /// Adds a page's report. `cutoff_ms` is the age of the listing's cutoff on that page.
+    pub(super) fn add(&mut self, losses: Option<TrashLosses>, cutoff_ms: Option<u64>) {
+        let Some(TrashLosses { deleted, replaced, operations }) = losses else {
+            self.is_unknown = true;
+            return;
         };
+        let is_since_cutoff =
+            |item: LostItem| cutoff_ms.is_some_and(|cutoff_ms| item.removed_ms <= cutoff_ms);
 
-        // A directory's later event replaces its earlier ones.
-        let mut times = BTreeMap::new();
-        for (_, event) in events {
-            let directory = match event.decision {
-                Decision::TrashFreedEarly { .. } => InodeId::ROOT,
-                // No item may be left of a directory below the prefix.
-                Decision::Purged { by, place, .. } if by == QUOTA => match place.name {
-                    Some(name) if name.starts_with(prefix) => InodeId::ROOT,
-                    _ => place.inode,
-                },
-                _ => continue,
-            };
-            times.insert(directory, event.at);
-        }
-        if times.is_empty() {
-            return Ok(EarlyFreeings::default());
-        }
-
-        let now = Joining(&tree.client).probe(Vec::new()).await?.time;
-        let least_age = |at| whole_milliseconds(now.since(at)).saturating_sub(EVENT_SPAN_MS);
-        Ok(EarlyFreeings(times.into_iter().map(|(inode, at)| (inode, least_age(at))).collect()))
+        self.last_deletion = self.last_deletion.max(deleted.map(|item| item.number));
+        self.operations.extend(operations);
+        self.has_deletion_since_cutoff |= deleted.is_some_and(is_since_cutoff);
+        self.has_replacement_since_cutoff |= replaced.is_some_and(is_since_cutoff);
     }
 
-    /// Returns true if items that were removed together with `item` may be gone.
-    pub(super) fn may_have_freed_siblings(&self, item: &DeletedFile) -> bool {
-        let is_at_risk = item.certain_ms == Some(0);
-        let is_expiring = item.left_ms < OPERATION_PAUSE_MS;
-        let was_freed = (item.parents.iter().map(|parent| parent.inode))
-            .chain([InodeId::ROOT])
-            .any(|directory| self.0.get(&directory).is_some_and(|age| *age <= item.removed_ms));
+    /// Returns the gap in an operation whose first listed item has the number `first_number`.
+    pub(super) fn in_operation(&self, id: OperationId, first_number: u64) -> Option<TrashGap> {
+        let has_later = self.last_deletion.is_some_and(|number| number >= first_number);
+        self.gap(self.operations.contains(&id)).or(has_later.then_some(TrashGap::Later))
+    }
 
-        is_at_risk || is_expiring || was_freed
+    /// Returns the gap in the deletions since the cutoff.
+    pub(super) fn in_deletions(&self) -> Option<TrashGap> {
+        self.gap(self.has_deletion_since_cutoff)
+    }
+
+    /// Returns the gap in the deletions, replacements and overwrites since the cutoff.
+    pub(super) fn in_removals(&self) -> Option<TrashGap> {
+        self.gap(self.has_deletion_since_cutoff || self.has_replacement_since_cutoff)
+    }
+
+    fn gap(&self, is_partial: bool) -> Option<TrashGap> {
+        is_partial.then_some(TrashGap::Partial).or(self.is_unknown.then_some(TrashGap::Unknown))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the losses of one page with a cutoff of 100 ms ago.
+    fn listed(page: Option<TrashLosses>) -> ListedLosses {
+        let mut losses = ListedLosses::default();
+        losses.add(page, Some(100));
+        losses
+    }
+
+    #[test]
+    fn an_operation_is_whole_unless_it_or_a_later_deletion_has_lost_items() {
+        let losses = listed(Some(TrashLosses {
+            deleted: Some(LostItem { number: 5, removed_ms: 0 }),
+            replaced: Some(LostItem { number: 9, removed_ms: 0 }),
+            operations: [OperationId(1)].into(),
+        }));
+
+        assert_eq!(losses.in_operation(OperationId(1), 6), Some(TrashGap::Partial));
+        assert_eq!(losses.in_operation(OperationId(2), 6), None);
+        assert_eq!(losses.in_operation(OperationId(2), 4), Some(TrashGap::Later));
+        assert_eq!(listed(None).in_operation(OperationId(2), 6), Some(TrashGap::Unknown));
+    }
+
+    #[test]
+    fn only_losses_since_the_cutoff_count_and_replacements_only_if_they_are_undone() {
+        let gaps = |deleted_ms, replaced_ms| {
+            let item = |removed_ms| Some(LostItem { number: 0, removed_ms });
+            let losses = listed(Some(TrashLosses {
+                deleted: item(deleted_ms),
+                replaced: item(replaced_ms),
+                ..TrashLosses::default()
+            }));
+            [losses.in_deletions(), losses.in_removals()].map(|gap| gap.is_some())
+        };
+
+        assert_eq!(gaps(101, 101), [false, false]);
+        assert_eq!(gaps(101, 100), [false, true]);
+        assert_eq!(gaps(100, 101), [true, true]);
     }
 }

@@ -1,5 +1,6 @@
 //! Lists the trash, and compares the ages of its items with a time by the leader's clock.
 
+use super::freeing::ListedLosses;
 use crate::admin::joining::Joining;
 use crate::files::error::ClientError;
 use crate::files::tree::Tree;
@@ -28,6 +29,8 @@ pub(crate) struct TrashListing<'a> {
     cutoff: Option<WallTime>,
     /// The age of `cutoff` when the leader wrote the current page, to compare with the ages in it.
     pub cutoff_ms: Option<u64>,
+    /// What the pages so far have reported as lost.
+    pub(super) losses: ListedLosses,
 }
 
 impl<'a> TrashListing<'a> {
@@ -50,6 +53,7 @@ impl<'a> TrashListing<'a> {
             page: VecDeque::new(),
             cutoff: None,
             cutoff_ms: None,
+            losses: ListedLosses::default(),
         }
     }
 
@@ -106,6 +110,7 @@ impl<'a> TrashListing<'a> {
             }
             self.request = page.next.map(|next| ListDeleted { after: Some(next), ..request });
             self.page = page.files.into();
+            self.losses.add(page.losses.0, self.cutoff_ms);
         }
 
         Ok(self.page.pop_front_if(|item| is_wanted(item)))

@@ -3,7 +3,7 @@
 //! A tree is restored by operation, not by name. Otherwise files would come back that were deleted
 //! on purpose long before, such as the journal of a database, which would roll a transaction back.
 
-use super::freeing::EarlyFreeings;
+use super::freeing::{ListedLosses, TrashGap};
 use super::listing::TrashListing;
 use super::parents::ParentRestorer;
 use super::{Trash, is_name_in_use};
@@ -63,8 +63,8 @@ pub struct Restoration {
     ///
     /// Files have no creation time, so new files cannot be told from those changed in place.
     pub changed: Vec<NameBytes>,
-    /// True if other files of the same deletions may have expired, or been freed early.
-    pub may_be_incomplete: bool,
+    /// Set if the trash may no longer have all files that the scope selects.
+    pub gap: Option<TrashGap>,
     /// Number of files and directories that could not be restored.
     pub failed: u64,
     /// Why the first of them failed, unless that error stopped the whole run.
@@ -127,8 +127,8 @@ impl TrashListing<'_> {
 
 /// The deletions that a restoration undoes.
 enum Selection {
-    /// The items that this operation removed.
-    Operation(OperationId),
+    /// The items that an operation removed, of which the oldest has `first_number`.
+    Operation { id: OperationId, first_number: u64 },
     /// The items with at least this [`DeletedFile::number`].
     ///
     /// Unlike an age, the number selects the same items when the trash is listed again.
@@ -138,7 +138,9 @@ enum Selection {
 /// The deletions of one operation, as counted by [`Selection::find`].
 struct OperationTally {
     id: OperationId,
-    /// The highest [`DeletedFile::number`] among the deletions.
+    /// The lowest [`DeletedFile::number`] among the deletions.
+    first_number: u64,
+    /// The highest one.
     last_number: u64,
     summary: EarlierOperation,
 }
@@ -146,7 +148,7 @@ struct OperationTally {
 impl Selection {
     /// Scans the trash, and returns the deletions in `scope` and the operations outside of it.
     async fn find(
-        mut trash: TrashListing<'_>,
+        trash: &mut TrashListing<'_>,
         scope: RestoreScope,
     ) -> Result<(Option<Selection>, Vec<EarlierOperation>), ClientError> {
         // `first_number` is the number of the oldest item since the cutoff. `operations`
@@ -165,9 +167,11 @@ impl Selection {
 
             let tally = operations.entry(operation).or_insert(OperationTally {
                 id: operation,
+                first_number: number,
                 last_number: number,
                 summary: EarlierOperation { age, items: 0 },
             });
+            tally.first_number = tally.first_number.min(number);
             tally.last_number = tally.last_number.max(number);
             tally.summary.age = tally.summary.age.max(age);
             tally.summary.items += 1;
@@ -179,7 +183,9 @@ impl Selection {
 
         let selection = match scope {
             RestoreScope::LastOperation => {
-                latest_first.next().map(|tally| Selection::Operation(tally.id))
+                latest_first.next().map(|OperationTally { id, first_number, .. }| {
+                    Selection::Operation { id, first_number }
+                })
             }
             RestoreScope::Since(_) => first_number.map(Selection::From),
             // Earlier operations matter only to explain why there is nothing to undo.
@@ -191,9 +197,26 @@ impl Selection {
 
     fn has(&self, item: &DeletedFile) -> bool {
         match *self {
-            Selection::Operation(operation) => item.operation == operation,
+            Selection::Operation { id, .. } => item.operation == id,
             Selection::From(first) => item.number >= first,
         }
+    }
+}
+
+/// Returns what the trash has lost of the removals in `scope`.
+fn find_gap(
+    losses: &ListedLosses,
+    scope: RestoreScope,
+    selection: Option<&Selection>,
+) -> Option<TrashGap> {
+    match (scope, selection) {
+        (_, Some(&Selection::Operation { id, first_number })) => {
+            losses.in_operation(id, first_number)
+        }
+        // Nothing is left to restore, which is an error anyway.
+        (RestoreScope::LastOperation, _) => None,
+        (RestoreScope::Since(_), _) => losses.in_deletions(),
+        (RestoreScope::AsOf(_), _) => losses.in_removals(),
     }
 }
 
@@ -245,13 +268,14 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
             TrashListing::new(tree, prefix.clone(), NameMatch::Prefix).with_cutoff(scope.cutoff())
         };
 
-        let (selection, earlier) = Selection::find(list(), scope).await?;
+        let mut trash = list();
+        let (selection, earlier) = Selection::find(&mut trash, scope).await?;
         self.report.earlier = earlier;
+        self.report.gap = find_gap(&trash.losses, scope, selection.as_ref());
         let Some(selection) = selection else { return Ok(()) };
 
-        let freeings = Box::pin(EarlyFreeings::read(tree, prefix)).await?;
+        trash = list();
         let mut parents = ParentRestorer::new(tree);
-        let mut trash = list();
         let mut in_flight = FuturesUnordered::new();
         let mut last_name = None;
 
@@ -271,7 +295,6 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                 continue;
             }
             last_name = name;
-            self.report.may_be_incomplete |= freeings.may_have_freed_siblings(&item);
 
             let latest_item = item.number;
             if let RestoreScope::AsOf(_) = scope {
@@ -349,6 +372,9 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                 self.count(&entry, result.map(|()| true));
             }
         }
+
+        // Further items can have been lost since the first listing.
+        self.report.gap = self.report.gap.or(find_gap(&trash.losses, scope, Some(&selection)));
 
         // Finish these even after an error, because one may have to undo its replacement.
         while let Some((entry, result)) = in_flight.next().await {

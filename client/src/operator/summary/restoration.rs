@@ -1,6 +1,6 @@
 //! The messages for the result of a restoration.
 
-use crate::admin::trash::Restoration;
+use crate::admin::trash::{Restoration, TrashGap};
 use crate::operator::failure::{Failure, check_complete};
 use crate::operator::report::moment::span;
 use dfs_core::advice;
@@ -63,11 +63,23 @@ impl Restoration {
     /// Warns if the trash may have lost a part of the deletions that were undone.
     #[must_use]
     pub fn freed_early_warning(&self) -> Option<Advice> {
-        self.may_be_incomplete.then_some(advice!(
-            "warning: some files may be missing, because they have expired, or a quota or full \
-             disks have freed them early; {} lists what was purged",
-            "events"
-        ))
+        Some(match self.gap? {
+            TrashGap::Partial => advice!(
+                "warning: some files may be missing, because they have expired, were purged, or \
+                 were freed early for a quota or for full disks; see {} for older copies",
+                "snapshot list"
+            ),
+            TrashGap::Later => advice!(
+                "warning: files that were deleted there at the same time or later may be missing, \
+                 because they have left the trash; see {} for older copies",
+                "snapshot list"
+            ),
+            TrashGap::Unknown => advice!(
+                "warning: the cluster cannot report files that have left the trash until an \
+                 administrator runs {}",
+                "upgrade finalize"
+            ),
+        })
     }
 
     /// Describes the result in one line.
@@ -82,7 +94,7 @@ impl Restoration {
             blocked,
             newer,
             changed,
-            may_be_incomplete: _,
+            gap: _,
             failed,
             first_error,
             stopped,

@@ -1,10 +1,12 @@
 //! Requests that list files, directories, or open uploads.
 
 use super::{FileTarget, ListEntry, RemovalReason, Rights, TrashParent};
+use crate::format::{Added, FormatLevel};
 use crate::types::id::{BlobNumber, InodeId, OperationId};
 use crate::types::name::{FileName, NameBytes};
 use crate::types::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Lists files and explicitly created directories, in the bytewise order of their names.
 ///
@@ -100,12 +102,47 @@ pub struct ListDeleted {
 }
 
 /// One page of deleted and replaced files.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedPage {
     /// The files on this page. There may be fewer than requested, although more follow.
     pub files: Vec<DeletedFile>,
     /// The position after this page, if there may be more files.
     pub next: Option<Vec<u8>>,
+    /// What the trash has lost below the listed prefix. Absent at format level 4.
+    pub losses: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<TrashLosses>>,
+}
+
+/// The items of a listing that have expired, or were purged or freed early. It has no names.
+///
+/// Each page can add further ones. In doubt, the leader reports a loss.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrashLosses {
+    /// The latest lost item that was deleted.
+    pub deleted: Option<LostItem>,
+    /// The latest lost item that was replaced or overwritten.
+    pub replaced: Option<LostItem>,
+    /// The operations on this page that have lost some of their deletions.
+    pub operations: BTreeSet<OperationId>,
+}
+
+/// An item that can no longer be restored. Items are ordered by their removal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LostItem {
+    /// As [`DeletedFile::number`].
+    pub number: u64,
+    /// As [`DeletedFile::removed_ms`].
+    pub removed_ms: u64,
+}
+
+impl TrashLosses {
+    /// Returns the losses of two listings together.
+    #[must_use]
+    pub fn join(mut self, other: TrashLosses) -> TrashLosses {
+        self.deleted = self.deleted.max(other.deleted);
+        self.replaced = self.replaced.max(other.replaced);
+        self.operations.extend(other.operations);
+        self
+    }
 }
 
 /// An item in the trash.

@@ -170,7 +170,10 @@ pub async fn undelete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
             tree.trash().restore_all(name.prefix(), RestoreScope::LastOperation, |_, _| ()).await;
         let skipped = restoration.skipped_files().map_or_default(|text| format!("; {text}"));
         let warning = restoration.freed_early_warning().map_or_default(|text| format!("; {text}"));
-        return done(restoration.summary(&name.prefix())? + &skipped + &warning);
+        let summary = restoration
+            .summary(&name.prefix())
+            .map_err(|failure| Failure { message: failure.message + &warning, ..failure })?;
+        return done(summary + &skipped + &warning);
     }
 
     // A revision was replaced, so a newer file usually has its name.

@@ -9,6 +9,8 @@ pub struct Item {
     pub inode: InodeId,
     /// The item's full name and the reason for its removal, if users can restore it.
     pub origin: Option<(String, RemovalReason)>,
+    /// The directories on the path in `origin`, from the top down.
+    parents: Vec<InodeId>,
     /// Set if the item is an old version.
     pub version: Option<Version>,
     /// True if the inode is freed when this item expires.
@@ -41,7 +43,30 @@ impl Model {
     ) {
         // The item owns the inode if it records the removal of the inode's last name.
         let is_last = version.is_none() && self.links(inode) == 0;
-        self.trash.push(Item { inode, origin, version, is_last, is_purged: false, at: self.now });
+        let parents = origin.as_ref().map_or_default(|(text, _)| self.parents_of(text));
+        let at = self.now;
+        self.trash.push(Item { inode, origin, parents, version, is_last, is_purged: false, at });
+    }
+
+    fn parents_of(&self, text: &str) -> Vec<InodeId> {
+        text.match_indices('/').map(|(slash, _)| self.names[&text[..slash]]).collect()
+    }
+
+    /// Renames the items that were removed in the directory that was `from`, and is now `to`.
+    pub fn move_trash(&mut self, from: &str, to: &str) {
+        let directory = self.names[to];
+        let new_parents = self.parents_of(to);
+        let depth = from.matches('/').count();
+
+        for item in self.trash.iter_mut().filter(|item| !item.is_purged) {
+            if let Some((text, _)) = &mut item.origin
+                && text.starts_with(&format!("{from}/"))
+                && item.parents[depth] == directory
+            {
+                text.replace_range(..from.len(), to);
+                item.parents = [&new_parents, &item.parents[depth..]].concat();
+            }
+        }
     }
 
     /// Returns the trash item whose expiry will free a nameless inode.
@@ -75,7 +100,10 @@ impl Model {
             self.trash.iter().rposition(|item| is_removed_name(item) && has_same_name(item));
         let last_name = self.trash.iter().position(|item| is_removed_name(item) && item.is_last);
         if let Some(position) = same_name.or(last_name) {
-            self.trash.remove(position);
+            let item = self.trash.remove(position);
+            if let Some((old_name, _)) = item.origin.filter(|(old_name, _)| old_name != text) {
+                self.move_trash(&old_name, text);
+            }
         }
 
         // The inode has a name again, so no item may free it.

@@ -305,6 +305,9 @@ impl Model {
         for text in self.first_names.values_mut() {
             *text = new_name(text.clone());
         }
+        for (from, to) in moves {
+            self.move_trash(from, to);
+        }
     }
 
     /// Adds a hard link to a file, or restores a file or directory from the trash.

@@ -2,8 +2,8 @@
 
 use super::{Stage, require};
 use crate::check::verdict::AnyError;
-use dfs_client::NameBytes;
 use dfs_client::report::DeletedFileReport;
+use dfs_client::{NameBytes, RestoreScope, TrashGap};
 use dfs_core::wire::metadata::{DeletedFile, ListDeleted};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -70,6 +70,18 @@ pub async fn expect_trash(stage: &Stage<'_>, names: &[&str]) {
     };
 
     stage.step(format_args!("the trash holds {names:?}"), check).await;
+}
+
+/// Undoes the last deletion, and requires that it reports `gap`.
+pub async fn expect_restore_gap(stage: &Stage<'_>, gap: Option<TrashGap>) {
+    let restore = async {
+        let tree = stage.observer().tree();
+        let report =
+            Box::pin(tree.trash().restore_all("", RestoreScope::LastOperation, |_, _| ())).await;
+        require(report.files == 1 && report.gap == gap, || format!("{report:?}"))
+    };
+
+    stage.step(format_args!("a restore reports the gap {gap:?}"), restore).await;
 }
 
 /// Returns the first page of the trash.

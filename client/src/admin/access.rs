@@ -6,6 +6,7 @@ use crate::files::error::{ClientError, Subject};
 use crate::files::level_4::needs_finalizing;
 use crate::files::tree::listing::all_pages;
 use dfs_core::limit::CHANGED_MEMBERS_MAX;
+use dfs_core::model::EVERYONE;
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
@@ -233,6 +234,25 @@ impl Grants<'_> {
             after: all.last().map(|last| last.directory),
         })
         .await
+    }
+
+    /// Returns this client's grants, including those of its groups.
+    ///
+    /// Any user can add to them, so the result has only the first page for each principal.
+    pub async fn own(self) -> Result<Vec<Grant>, ClientError> {
+        let user = Users(self.0).who_am_i().await?.user;
+        let mut principals = vec![Principal::User(user.name)];
+        // A mirror's user gets no rights from groups.
+        if !user.settings.is_mirror {
+            let groups = user.groups.into_iter().chain([EVERYONE.to_owned()]);
+            principals.extend(groups.map(Principal::Group));
+        }
+
+        let mut grants = Vec::new();
+        for principal in principals {
+            grants.extend(self.0.ask_cluster(&ListGrants { principal, after: None }).await?);
+        }
+        Ok(grants)
     }
 
     /// Returns the grants that apply to a file or directory, the nearest first.

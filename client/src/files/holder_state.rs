@@ -14,15 +14,13 @@ pub(crate) use envelope::{Enclosure, RunningRequest};
 pub use queue::{ChangeObserver, DeferredChange, LostChange};
 
 use dfs_core::lease::read_lease::{LeaseCache, LeaseKind};
-use dfs_core::limit::LISTED_RECALLS_MAX;
 use dfs_core::types::id::{HolderId, InodeId, MountId};
 use dfs_core::wire::metadata::{LeaseQuery, Recall, Recalls};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::World;
 use queue::{QueueState, SharedQueue};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -47,7 +45,7 @@ pub(crate) struct HolderState {
     pub(super) recalls: watch::Sender<()>,
     pub(super) recent_recalls: Mutex<RecentRecalls>,
     pub(super) confirmed_kernel_leases: Notify,
-    pub(super) recall_hook: OnceLock<RecallHook>,
+    pub(super) recall_hooks: Mutex<Vec<RecallHook>>,
     /// True once an epoch has shown that the cluster understands envelopes.
     pub(super) uses_envelopes: AtomicBool,
     pub(super) queue: SharedQueue,
@@ -67,7 +65,6 @@ impl fmt::Debug for RecallHook {
 /// Hints about dropped leases, for caches that otherwise expire by time.
 #[derive(Debug, Default)]
 pub(super) struct RecentRecalls {
-    pub(super) leases: BTreeSet<InodeId>,
     pub(super) last_at: Option<Instant>,
     /// When a recall last had to wait for names in the kernel.
     pub(super) delayed_at: Option<Instant>,
@@ -102,7 +99,7 @@ impl HolderState {
             recalls: watch::Sender::new(()),
             recent_recalls: Mutex::default(),
             confirmed_kernel_leases: Notify::new(),
-            recall_hook: OnceLock::new(),
+            recall_hooks: Mutex::default(),
             uses_envelopes: AtomicBool::new(false),
             queue: SharedQueue::new(),
         }
@@ -130,26 +127,19 @@ impl HolderState {
 
         // Tell the cache last, because any request may then acknowledge the recalls.
         self.queue.handle_recalls(&recalls);
-        if let Some(RecallHook(hook)) = self.recall_hook.get() {
+        for RecallHook(hook) in self.recall_hooks.lock().iter() {
             hook(&recalls);
         }
         self.cache.lock().handle_recalls(id, &recalls);
         let kernel_wait = self.with_cache(|cache, now| cache.kernel_wait(LeaseKind::Content, now));
 
-        let mut recent_recalls = self.recent_recalls.lock();
-        if let Recalls::Listed { recalls, .. } = &recalls {
-            let lease_of = |recall: &Recall| match recall {
-                Recall::Lease(lease) => Some(*lease),
-                Recall::Name(_) | Recall::Delegation(_) | Recall::Claim(_) => None,
-            };
-            let leases: Vec<InodeId> = recalls.iter().filter_map(lease_of).collect();
-            if leases.is_empty() {
-                return;
-            }
-            if recent_recalls.leases.len() < LISTED_RECALLS_MAX {
-                recent_recalls.leases.extend(leases);
-            }
+        if let Recalls::Listed { recalls, .. } = &recalls
+            && !recalls.iter().any(|recall| matches!(recall, Recall::Lease(_)))
+        {
+            return;
         }
+
+        let mut recent_recalls = self.recent_recalls.lock();
         recent_recalls.last_at = Some(Instant::now());
         if !kernel_wait.is_zero() {
             recent_recalls.delayed_at = recent_recalls.last_at;

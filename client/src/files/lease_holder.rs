@@ -14,7 +14,7 @@ use crate::files::error::{ClientError, Subject};
 use crate::files::holder_state::{HolderPhase, HolderState, RecallHook};
 use crate::files::tree::Tree;
 use dfs_core::lease::read_lease::{CacheMiss, KernelLease, KernelLeaseId, LeaseCache};
-use dfs_core::limit::KERNEL_LEASE_PAUSE;
+use dfs_core::limit::{KERNEL_LEASE_MAX, KERNEL_LEASE_PAUSE};
 use dfs_core::types::id::{HolderId, InodeId, Revision};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
@@ -22,7 +22,6 @@ use dfs_core::wire::metadata::{
     LeaseQuery, ListEntry, ListLevel, OpenedEntry, ReadLeased, Recalls, SNAPSHOTS_DIRECTORY,
 };
 use futures_util::future::BoxFuture;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -157,6 +156,19 @@ impl LeaseHolder {
         prediction.or_else(|| self.state.read_cache(|cache, now| cache.find(id, now).ok()))
     }
 
+    /// Returns true if no other client can change a directory without a recall.
+    ///
+    /// That must hold for as long as the kernel may cache a reply.
+    #[must_use]
+    pub fn protects(&self, directory: InodeId) -> bool {
+        let (is_valid, is_leased) = self.state.with_cache(|cache, now| {
+            (cache.valid_epoch(now + KERNEL_LEASE_MAX).is_some(), cache.has_lease(directory))
+        });
+        let is_deferred =
+            || self.state.queue.read_overlay(|overlay| overlay.find(directory).is_some());
+        is_valid && (is_leased || is_deferred())
+    }
+
     /// Returns true if a lease shows a file at `revision`, apart from our own running change.
     #[must_use]
     pub fn is_changing_alone(&self, revision: Revision) -> bool {
@@ -233,12 +245,6 @@ impl LeaseHolder {
         self.state.recalls.subscribe()
     }
 
-    /// Returns the leases that were recalled since the last call, or some if there are many.
-    #[must_use]
-    pub fn take_recalled(&self) -> BTreeSet<InodeId> {
-        std::mem::take(&mut self.state.recent_recalls.lock().leases)
-    }
-
     /// Returns when any lease was last recalled.
     #[must_use]
     pub fn last_recall(&self) -> Option<Instant> {
@@ -252,11 +258,8 @@ impl LeaseHolder {
     }
 
     /// Calls `hook` with all recalls before they are acknowledged, possibly more than once.
-    ///
-    /// # Panics
-    /// If the holder has a hook already.
     pub fn on_recalls(&self, hook: Box<dyn Fn(&Recalls) + Send + Sync>) {
-        self.state.recall_hook.set(RecallHook(hook)).expect("a holder has one hook");
+        self.state.recall_hooks.lock().push(RecallHook(hook));
     }
 
     /// Ends the running epoch, because its term may have passed unnoticed. A miss starts the next.

@@ -15,8 +15,10 @@ pub const HOLDER_STARTS_BURST: u32 = 4096;
 /// Beyond that, a user can start one holder in this time. Each start costs a log entry.
 pub const HOLDER_START_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A lease that is recalled twice within this time is not granted for the same time.
+/// A lease that is recalled twice within this time is busy for the same time, and is not granted.
 pub const BUSY_LEASE_TIME: Duration = Duration::from_secs(10);
+/// A busy lease on content is granted after all once nothing under it has changed for this time.
+pub const QUIET_LEASE_TIME: Duration = Duration::from_secs(1);
 /// A recall that is acknowledged within this time does not count towards a ban.
 pub const PROMPT_ACKNOWLEDGEMENT: Duration = Duration::from_millis(250);
 /// A mount gets no leases for a while once its late recalls have taken this long in total.

@@ -106,7 +106,6 @@ impl Cost {
                 Spill,
                 ChangeQueue,
                 QueueRescue,
-                DirectoryExpiry,
                 MountTimer,
                 FileStore,
                 StreamUpload,

@@ -188,8 +188,6 @@ task_names! {
     ChangeQueue = "change-queue",
     /// Reports deferred changes that were lost, and saves their files on the local disk.
     QueueRescue = "queue-rescue",
-    /// Makes the kernel drop the attributes of directories whose leases were recalled.
-    DirectoryExpiry = "directory-expiry",
     /// Resends lock changes that the cluster has not confirmed.
     ClaimRetry = "claim-retry",
     /// Reports where a mount's programs are writing.

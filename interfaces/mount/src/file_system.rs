@@ -188,6 +188,7 @@ impl FileSystem {
                 let prefetch = self.volume.writing.space.prepare_creation(&parent, creation);
                 let inode =
                     self.volume.names.look_up(&parent, name, self.caller.thread, prefetch).await?;
+                self.volume.names.remember_if_listable(&inode);
                 self.volume.reading.update_found(&inode, self.caller.thread).await?;
 
                 drop(request);
@@ -234,15 +235,13 @@ impl FileSystem {
 
     async fn current_attributes(&self, inode: &Arc<Inode>) -> Result<Attributes, Errno> {
         let request = inode.state.lock().kernel().begin_request();
-        if self.volume.names.needs_current_attributes(inode) {
-            inode.state.lock().require_refresh_after(Instant::now());
-        }
-        self.root.update(inode).await?;
+        let since = self.volume.names.begin_attribute_request(inode);
+        self.root.update(inode, since).await?;
         self.volume.kernel.drop_unnoticed_stale_pages(inode).await;
 
         drop(request);
         inode.state.lock().handle_asked(self.caller.thread, Instant::now());
-        let mut attributes = self.volume.names.attributes(inode);
+        let mut attributes = self.volume.names.finish_attribute_request(inode);
         if self.root.is_unconfirmed(attributes.number) {
             attributes.valid = Duration::ZERO;
         }
@@ -370,6 +369,8 @@ impl FileSystem {
         volume.kernel.handle_reply(&inode, attributes.valid, self.caller.thread);
         if request.size.is_none() {
             let _ = Box::pin(volume.reading.announce_growth(&inode, attributes.size)).await;
+        } else {
+            inode.state.lock().handle_kernel_truncation(attributes.size);
         }
         Ok(attributes)
     }
@@ -655,6 +656,8 @@ impl FileSystem {
 
         let volume = Arc::clone(&self.volume);
         let requester = self.requester()?;
+        volume.writing.store_before_removal(&first, self.caller.process).await?;
+
         let _move = self.volume.names.begin_move(first_directory, second_directory).await;
         self.change_names(async move {
             volume.writing.exchange(first, second, requester).await?;
@@ -767,6 +770,9 @@ impl FileSystem {
         let is_locked = || self.volume.locks.has_lockers(&inode);
         let file = self.volume.reading.open(&inode, flags, self.caller, author, is_locked).await?;
         self.volume.reading.handle_flags(&inode, flags).await;
+        if truncates {
+            inode.state.lock().handle_kernel_truncation(0);
+        }
         if !is_size_shown && inode.size() > 0 {
             // An unreadable file can still be opened.
             let _ = Box::pin(self.volume.reading.raise_kernel_size(&inode, inode.size())).await;
@@ -881,7 +887,7 @@ impl FileSystem {
     /// Returns an inode with fresh attributes, for reading its extended attributes.
     async fn fresh_inode(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
         let inode = self.volume.names.inode(number, self.caller).await?;
-        self.root.update(&inode).await?;
+        self.root.update(&inode, None).await?;
         Ok(inode)
     }
 

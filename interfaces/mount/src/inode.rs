@@ -132,6 +132,11 @@ impl Inode {
         self.state.lock().lifecycle().is_unreachable()
     }
 
+    /// Returns true for a directory that is not in a snapshot, and so can change.
+    pub fn is_live_directory(&self) -> bool {
+        !self.id.is_in_snapshots() && self.state.lock().is_directory()
+    }
+
     /// Returns true if this is an implied directory that vanished when its last file was removed.
     pub fn is_vanished_directory(&self) -> bool {
         self.state.lock().links().is_vanished_directory()

@@ -110,6 +110,8 @@ pub const SYSTEM_CALL_WAIT_MAX: Duration = Duration::from_secs(5);
 pub const SYSTEM_CALL_PAUSE: Duration = Duration::from_millis(1);
 /// How long a rename may take from using a cached old name until its lookup of the new one.
 pub const RENAME_LOOKUP_DELAY_MAX: Duration = Duration::from_secs(5);
+/// Maximum number of trees that a mount remembers as listable. It then gives no partial listings.
+pub const LISTABLE_TREES_MAX: usize = 64 * 1024;
 /// How long the kernel may cache a file's attributes.
 pub const KERNEL_ATTRIBUTES_TIME: Duration = Duration::from_millis(100);
 /// The machine was paused if its date has advanced this much more than its running time.
@@ -162,6 +164,8 @@ pub const STORE_POSTPONEMENT: Duration = Duration::from_secs(1);
 pub const FAST_BYTES_MIN: u64 = 4 * MIB as u64;
 /// Maximum time for which a fast sequential writer's write-back is postponed.
 pub const FAST_STEP_MAX: Duration = Duration::from_secs(30);
+/// Maximum time for which a file's writes wait, after a removal had to store the earlier ones.
+pub const WRITE_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Delay before a failed write-back is retried.
 pub const STORE_BACKOFF: Backoff = Backoff::new(1_000, 20_000);
 /// Changes of this age never overwrite another client's. It allows for a store during an election.
@@ -195,7 +199,7 @@ pub const AMPLE_SPACE: QuotaAmount =
 pub const RESERVED_IDS_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a write waits to learn the free space. After a timeout, it is accepted.
 pub const SPACE_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Maximum number of open files that are refreshed concurrently.
+/// Maximum number of open files that are refreshed or stored concurrently for one call.
 pub const UPDATED_FILES_MAX: usize = 16;
 /// Maximum number of open files for which one periodic check asks for a lease.
 pub const REGAINED_LEASES_MAX: usize = 64;

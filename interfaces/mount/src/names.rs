@@ -3,8 +3,10 @@
 //! [`Names`] owns the inodes that are in memory, and [`Listings`] the open directories. Both only
 //! read from the cluster. [`crate::writing`] makes all changes, and records their results here.
 
+mod directory_cache;
 mod export;
 mod inode_cache;
+mod listable;
 mod listing;
 mod lookup;
 mod pause;
@@ -13,6 +15,7 @@ mod query;
 mod substitution;
 mod thread_table;
 
+pub use listable::ListableTrees;
 pub use listing::{Listings, OpenDirectory};
 
 use crate::context::Context;
@@ -25,6 +28,7 @@ use crate::state::Lifecycle;
 use dfs_core::lease::read_lease::{KernelLease, KernelLeaseId};
 use dfs_core::types::id::CommitNumber;
 use dfs_core::wire::metadata::{DirectoryName, FoundEntry, SNAPSHOTS_DIRECTORY};
+use directory_cache::ProtectedDirectories;
 use inode_cache::InodeCache;
 use parking_lot::Mutex;
 use pause::ClockReading;
@@ -42,6 +46,8 @@ pub struct Names {
     /// All inodes in memory, and the names under which they were found.
     pub live: Arc<LiveInodes>,
     inodes: Mutex<InodeCache>,
+    protected_directories: Mutex<ProtectedDirectories>,
+    listable_trees: Mutex<ListableTrees>,
     threads: Mutex<ThreadTable>,
     last_clock_reading: Mutex<Option<ClockReading>>,
     /// Held during a rename between two directories.
@@ -54,6 +60,7 @@ impl Names {
         kernel: &Arc<Kernel>,
         root: &FoundEntry,
         asked_at: Instant,
+        listable_trees: ListableTrees,
         memory: &MetadataMemory,
     ) -> Arc<Names> {
         let entry = root.entry.as_ref().expect("the mounted directory exists");
@@ -67,37 +74,37 @@ impl Names {
         let mut inodes = InodeCache::new(memory.inode_bytes);
         inodes.remember(&inode, 1);
 
-        Arc::new(Names {
+        let names = Arc::new(Names {
             context: Arc::clone(context),
             kernel: Arc::clone(kernel),
             live,
             inodes: Mutex::new(inodes),
+            protected_directories: Mutex::default(),
+            listable_trees: Mutex::new(listable_trees),
             threads: Mutex::default(),
             last_clock_reading: Mutex::default(),
             moves: ().into(),
-        })
+        });
+        names.subscribe_to_recalls();
+        names
     }
 
     /// Returns the attributes for the kernel, with the changes that are not stored yet.
+    ///
+    /// The kernel may not cache those of a directory: see `directory_cache`.
     pub fn attributes(&self, inode: &Inode) -> Attributes {
-        let mut attributes =
-            inode.state.lock().show(inode.number(), self.context.ownership, Instant::now());
-        attributes.generation += self.live.first_generation(inode.id);
-        if self.needs_current_attributes(inode) {
+        let mut attributes = self.show(inode);
+        if inode.is_live_directory() {
             attributes.valid = Duration::ZERO;
         }
         attributes
     }
 
-    /// Returns true if each `stat` of an inode must be answered by its lease or by the leader.
-    ///
-    /// That applies to directories, because the kernel caches their names, and so sends no lookup.
-    /// In a shared mount, the kernel sends the same request to check each component of each path.
-    /// Each busy directory on a path would then cost a request to the leader.
-    pub fn needs_current_attributes(&self, inode: &Inode) -> bool {
-        self.context.settings.is_personal
-            && !inode.id.is_in_snapshots()
-            && inode.state.lock().is_directory()
+    fn show(&self, inode: &Inode) -> Attributes {
+        let mut attributes =
+            inode.state.lock().show(inode.number(), self.context.ownership, Instant::now());
+        attributes.generation += self.live.first_generation(inode.id);
+        attributes
     }
 
     /// Returns an inode's entry for a reply, and counts the kernel's new reference to it.
@@ -194,22 +201,5 @@ impl Names {
         let is_taken =
             self.context.leases.open(path).await.is_ok_and(|reply| reply.entry.is_some());
         inode.state.lock().handle_name_checked(is_taken, asked_at);
-    }
-
-    /// Expires the attributes of directories whose leases are recalled, also in the kernel.
-    ///
-    /// Otherwise a changed mode or time could stay unnoticed for a second.
-    pub async fn expire_recalled_directories(self: Arc<Self>) -> ! {
-        let mut recalls = self.context.leases.recalls();
-
-        loop {
-            let ids = self.context.leases.take_recalled();
-            let mut inodes: Vec<_> = ids.into_iter().filter_map(|id| self.live.get(id)).collect();
-            inodes.retain(|inode| inode.state.lock().is_directory());
-            self.kernel.expire_attributes(&inodes).await;
-            drop(inodes);
-
-            recalls.changed().await.expect("the mount owns the sender");
-        }
     }
 }

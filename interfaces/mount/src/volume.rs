@@ -11,7 +11,7 @@ use crate::inode::Inode;
 use crate::kernel::Kernel;
 use crate::limit::{MAPPINGS_WAIT_MAX, MetadataMemory};
 use crate::locks::{Claims, Locks};
-use crate::names::{Listings, Names};
+use crate::names::{ListableTrees, Listings, Names};
 use crate::reading::Reading;
 use crate::settings::MountSettings;
 use crate::state::ownership::Ownership;
@@ -69,6 +69,15 @@ impl Volume {
             (_, None) => return Err(ClientError::NotFound { target }.into()),
         };
 
+        // Learn what the user may list, so that a later revocation fails listings of any of it.
+        let mut listable_trees = ListableTrees::default();
+        listable_trees.add_rights(entry.inode(), found.rights);
+        if !found.rights.has(Right::List) {
+            for grant in client.grants().own().await? {
+                listable_trees.add_rights(grant.directory, grant.rights);
+            }
+        }
+
         if settings.is_personal {
             let stored_owner = client.users().who_am_i().await?.user.settings.owner;
             context.ownership = Ownership::of_process(settings.is_personal, stored_owner);
@@ -77,7 +86,8 @@ impl Volume {
         let context = Arc::new(context);
         let kernel = Kernel::new(&context);
         let root = FoundEntry { entry: Some(entry), ..found };
-        let names = Names::new(&context, &kernel, &root, asked_at, &metadata_memory);
+        let names =
+            Names::new(&context, &kernel, &root, asked_at, listable_trees, &metadata_memory);
         let listings = Listings::new(&context, &kernel, &names);
 
         let claims = Arc::new(Claims::new());

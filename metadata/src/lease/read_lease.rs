@@ -347,7 +347,7 @@ impl ReadLeaseTable {
         self.journal.mark()
     }
 
-    /// Returns true if a lease was recalled too often to be granted now.
+    /// Returns true if a lease was recalled twice in a short time.
     #[must_use]
     pub fn is_busy(&self, lease: InodeId, now: Duration) -> bool {
         self.busy_leases.contains(LeaseKind::Content.on(lease), now)
@@ -572,6 +572,8 @@ impl ReadLeaseTable {
 
         if has_new_recalls {
             self.busy_leases.handle_recall(lease, now);
+        } else {
+            self.busy_leases.handle_change(lease, now);
         }
     }
 
@@ -652,7 +654,7 @@ impl ReadLeaseTable {
         let has_space = holder.lease_count() < HOLDER_LEASES_MAX
             && self.user_leases.get(user).is_none_or(|count| *count < USER_LEASES_MAX)
             && self.tree.size() < LEASES_MAX;
-        if !has_space || self.busy_leases.contains(lease, now) {
+        if !has_space || self.busy_leases.withholds(lease, now) {
             return false;
         }
 

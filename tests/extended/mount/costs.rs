@@ -109,14 +109,14 @@ fn cost(mount: &Mounted, work: impl FnOnce()) -> Cost {
 }
 
 #[test]
-fn the_second_read_needs_no_request_or_one_without_leases() {
+fn the_second_read_needs_no_request_or_two_without_leases() {
     needs!();
     let leased_mount = Mounted::new(Cluster::start(1, 1), &[]);
     let plain_mount = leased_mount.mount_again(&["--no-leases"]);
     leased_mount.run("head -c 3M /dev/urandom >f");
 
-    // Retry, because once per second a read without leases also revalidates the directory.
-    for (mount, requests) in [(&leased_mount, 0), (&plain_mount, 1)] {
+    // Without leases, a read checks the directory's permissions and looks up the name.
+    for (mount, requests) in [(&leased_mount, 0), (&plain_mount, 2)] {
         let read = || assert_eq!(fs::read(mount.path("f")).unwrap().len(), 3 * MIB);
         wait_until("a read is cached", || cost(mount, read).requests == requests);
     }
@@ -163,6 +163,9 @@ fn check_costs_of_small_files(first: &Mounted, options: &[&str]) -> Result<(), S
     const WRITERS: u64 = 8;
     const FILES: u64 = 20 * WRITERS;
     let second = first.mount_again(options);
+    // Without leases, each lookup or change also asks for the directory's permissions.
+    let has_leases = !options.contains(&"--no-leases");
+    let checks = if has_leases { 0 } else { FILES };
 
     // A file costs one log entry for its name and one for its data, unless both are deferred.
     let create =
@@ -173,7 +176,7 @@ fn check_costs_of_small_files(first: &Mounted, options: &[&str]) -> Result<(), S
     // Whenever the cache expires, each writer may refresh the directory and its file. `split`
     // truncates each new file, so the mount must also check that it is still empty.
     let refreshes = FILES + 2 * WRITERS * (1 + creation.expiries(CACHE_TIME));
-    creation.check("refreshes to create", creation.refreshes, refreshes)?;
+    creation.check("refreshes to create", creation.refreshes, refreshes + 2 * checks)?;
 
     let names: Vec<_> =
         fs::read_dir(&first.root).unwrap().map(|entry| entry.unwrap().file_name()).collect();
@@ -183,14 +186,13 @@ fn check_costs_of_small_files(first: &Mounted, options: &[&str]) -> Result<(), S
             fs::read(second.root.join(name)).unwrap();
         }
     });
-    reading.check("requests to read", reading.requests, 2 * FILES)?;
+    reading.check("requests to read", reading.requests, 2 * FILES + checks)?;
 
     // `ls -l` looks up each name twice. Without a lease, each lookup needs a request.
     let listing = cost(&second, || second.run("ls -l"));
-    let has_leases = !options.contains(&"--no-leases");
     let lookups = 2 * FILES * if has_leases { listing.expiries(CACHE_TIME) } else { 1 };
     let refreshes = if has_leases { 0 } else { 2 * (1 + listing.expiries(CACHE_TIME)) };
-    listing.check("requests to list", listing.requests, 4 + lookups + refreshes)?;
+    listing.check("requests to list", listing.requests, 4 + lookups + refreshes + 2 * checks)?;
 
     let removal = cost(&second, || {
         for name in &names {
@@ -201,7 +203,7 @@ fn check_costs_of_small_files(first: &Mounted, options: &[&str]) -> Result<(), S
         }
     });
     let lookups = if has_leases { 0 } else { FILES };
-    removal.check("requests to remove", removal.requests, FILES + lookups)?;
+    removal.check("requests to remove", removal.requests, FILES + lookups + 2 * checks)?;
     removal.check("entries to remove", removal.entries, FILES)
 }
 

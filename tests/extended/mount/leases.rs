@@ -31,18 +31,20 @@ fn names_that_a_listing_gave_to_the_kernel_are_never_stale() {
 
 /// A directory loses its lease after two changes, while the kernel may still cache its name.
 #[test]
-fn a_personal_mount_shows_the_current_attributes_of_a_busy_directory() {
+fn a_mount_shows_the_current_attributes_of_a_busy_directory() {
     needs!();
-    let first = Mounted::shared();
-
-    first.run_with(
-        &first.mount_again(&["--personal"]),
-        r#"mkdir busy
-        for links in {3..8}; do
-            mkdir busy/$links; is $links stat -c %h $OTHER/busy
-            mkdir $links; is $((links + 1)) stat -c %h $OTHER
-        done"#,
-    );
+    for options in [&[][..], &["--personal"], &["--no-leases"]] {
+        let first = Mounted::shared();
+        first.run_with(
+            &first.mount_again(options),
+            r#"mkdir busy; exec 3<$OTHER/busy
+            for links in {3..8}; do
+                mkdir busy/$links; is $links stat -c %h $OTHER/busy
+                chmod 75$((links - 1)) busy; is 75$((links - 1)) stat -L -c %a /dev/fd/3
+                mkdir $links; is $((links + 1)) stat -c %h $OTHER
+            done"#,
+        );
+    }
 }
 
 /// Each case first gives the other kernel the name, by a lookup, a `mkdir` or a listing.

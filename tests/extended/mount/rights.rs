@@ -55,6 +55,42 @@ fn a_missing_right_fails_the_open_and_not_the_close() {
     );
 }
 
+/// Otherwise `rsync --delete` would remove the hidden files from its target.
+#[test]
+fn a_listing_fails_instead_of_shrinking_when_the_right_to_list_ends() {
+    needs!();
+    let cluster = Cluster::shared();
+    let client_file = add_user(&cluster, "lister");
+    for tree in ["listed", "unvisited", "later"] {
+        cluster.put(&format!("lister/{tree}/way/hidden"), b"bytes");
+        cluster.put(&format!("lister/{tree}/way/own/file"), b"bytes");
+        let own = format!("lister/{tree}/way/own");
+        cluster.run(&["grant", &own, "--user", "lister", "--allow", "list,read"]).succeeds();
+    }
+    for tree in ["lister/listed", "lister/unvisited"] {
+        cluster.run(&["grant", tree, "--user", "lister", "--allow", "list,read"]).succeeds();
+    }
+
+    Mounted::start(cluster, String::new(), &["--cluster", client_file.to_str().unwrap()]).run(
+        r#"
+        cd lister
+        is "hidden own" echo $(ls listed/way); is own ls later/way
+        "$DFS" grant lister/later --user lister --allow list,read
+        is "hidden own" echo $(ls later/way)
+
+        for tree in listed unvisited later; do
+            "$DFS" revoke lister/$tree --user lister
+            fails "Permission denied" ls $tree; fails "Permission denied" ls $tree/way
+            is file ls $tree/way/own
+        done
+        is "later listed unvisited" echo $(ls)
+
+        "$DFS" grant lister/listed --user lister --allow list
+        is "hidden own" echo $(ls listed/way)
+        "#,
+    );
+}
+
 /// Revoking a user's access to a file releases its lock on that file, but not its other locks.
 ///
 /// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, and

@@ -16,26 +16,31 @@ pub(super) use known::{KnownEntry, KnownFile};
 use super::MirrorError;
 use super::directories::Originals;
 use super::kept_roots::{has_files_below, is_kept_roots};
-use super::links::PendingLinks;
+use super::links::{PendingLinks, SplitLinks};
+use super::permissions::Surroundings;
 use super::region::Region;
 use super::round::{RoundLimits, RoundProgress};
+use crate::admin::access::Users;
 use crate::files::error::ClientError;
 use crate::files::tree::Tree;
 use dfs_core::limit::LIST_PAGE_MAX;
+use dfs_core::model::Right;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::transfer::mirror::ChangedNames;
 use dfs_core::types::id::{CommitNumber, InodeId, Revision};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
-    DirectoryInfo, FileInfo, ListEntry, ListInSnapshot, ListLevel, MirrorGoal, OpenInSnapshot,
+    DirectoryInfo, FileInfo, FileTarget, ListEntry, ListInSnapshot, ListLevel, MirrorGoal,
+    OpenInSnapshot,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::{Mutex, OnceCell, Semaphore};
 
 /// The number of names that are compared at once. Each needs a few round trips to the source.
-const NAMES_IN_FLIGHT: usize = 256;
+pub(super) const NAMES_IN_FLIGHT: usize = 256;
 /// The memory limit for all transfers together, in bytes.
 pub(super) const TRANSFERS_BYTES_MAX: usize = 256 << 20;
 /// The number of names that one request deletes. Even the longest names fit one log entry.
@@ -86,6 +91,9 @@ pub(super) struct Walk<'p> {
     /// The top directories of the regions that the walk has entered. They are finished last.
     region_roots: Mutex<Vec<Arc<PlacedDirectory>>>,
     pending_links: Mutex<PendingLinks>,
+    split_links: Mutex<SplitLinks>,
+    /// The copies that get their attributes after the last pass, and their originals in the goal.
+    pub closed_files: Mutex<BTreeMap<InodeId, Revision>>,
     /// In a second pass, the source files whose [other names](super::links) the walk searches for.
     sought_files: Option<BTreeSet<InodeId>>,
     /// Serializes moves, so that a directory keeps its name between its lookup and its move.
@@ -109,6 +117,10 @@ struct PlacedDirectory {
     /// The region that contains the directory's entries.
     region: Arc<Region>,
     origin: DirectoryOrigin,
+    /// The place of the directory's entries.
+    surroundings: Surroundings,
+    /// Finished after this directory, because it may open to more users then.
+    parent: Option<Arc<PlacedDirectory>>,
 }
 
 /// Where a target directory comes from, which decides the names to compare in it.
@@ -124,7 +136,7 @@ enum DirectoryOrigin {
 
 /// A unit of work in one directory.
 struct WalkStep {
-    /// Shared by all steps in the directory. The last one to finish sets its attributes.
+    /// Shared by all steps in and below the directory. The last one to finish sets its attributes.
     directory: Arc<PlacedDirectory>,
     action: StepAction,
 }
@@ -161,6 +173,8 @@ impl<'p> Walk<'p> {
             nested_roots: OnceCell::new(),
             region_roots: Mutex::default(),
             pending_links: Mutex::default(),
+            split_links: Mutex::default(),
+            closed_files: Mutex::default(),
             sought_files: None,
             move_lock: Mutex::default(),
             link_locks: std::array::from_fn(|_| Mutex::default()),
@@ -180,11 +194,15 @@ impl<'p> Walk<'p> {
             self.visit_tree().await?;
         }
 
+        self.split_links.get_mut().report(&self.target, self.plan.target_root).await?;
+
+        self.open_closed_files().await?;
+
         // Finish inner regions first, because a deletion there can change the enclosing one.
         let region_roots = std::mem::take(self.region_roots.get_mut());
         for directory in region_roots.into_iter().rev() {
             self.remove_work_directory(&directory.region).await?;
-            self.finish_directory(&directory).await?;
+            self.release_directory(directory).await?;
         }
         self.originals.finish(&self.source, self.plan.goal_root).await
     }
@@ -196,7 +214,16 @@ impl<'p> Walk<'p> {
         else {
             return Err(MirrorError::NoCommonSnapshot);
         };
+        let Some(ListEntry::Directory(copy)) =
+            self.target.find(FileTarget::Inode(self.plan.target_root)).await?
+        else {
+            return Err(MirrorError::Differs);
+        };
+        self.restrict_directory(&copy, &original).await?;
+
         let root = Arc::new(PlacedDirectory {
+            surroundings: Surroundings::within_root(&copy, &original),
+            parent: None,
             original,
             in_goal: self.plan.goal_root,
             path: NameBytes::default(),
@@ -252,14 +279,20 @@ impl<'p> Walk<'p> {
 
         let work = async {
             let next_steps = Box::pin(self.perform(&directory, action)).await?;
-
-            // Finish the directory if no other step refers to it.
-            if let Some(directory) = Arc::into_inner(directory) {
-                self.finish_directory(&directory).await?;
-            }
+            self.release_directory(directory).await?;
             Ok(next_steps)
         };
         work.await.map_err(|cause| MirrorError::Name { name: path, cause: Box::new(cause) })
+    }
+
+    /// Finishes a directory if nothing else refers to it, and likewise its ancestors.
+    async fn release_directory(&self, directory: Arc<PlacedDirectory>) -> Result<(), MirrorError> {
+        let mut next = Some(directory);
+        while let Some(directory) = next.and_then(Arc::into_inner) {
+            self.finish_directory(&directory).await?;
+            next = directory.parent;
+        }
+        Ok(())
     }
 
     /// Performs a step's action, and updates the progress counters.
@@ -314,6 +347,12 @@ impl<'p> Walk<'p> {
             ListInSnapshot { directory: directory.in_goal, after, limit: LIST_PAGE_MAX as u32 };
         let page = self.source.list_in_snapshot(request).await.map_err(MirrorError::Source)?;
 
+        // If the grant ends during the round, the source shows only the way to other grants.
+        let is_whole = page.entries.len() as u64 == directory.original.entries;
+        if !is_whole && page.entries.iter().all(is_directory) {
+            self.check_listable(directory).await.map_err(MirrorError::Source)?;
+        }
+
         // Push the next page first, so that it leaves the stack after this page's entries.
         let mut actions = Vec::new();
         if page.more
@@ -330,6 +369,18 @@ impl<'p> Walk<'p> {
         }
 
         Ok(steps_in(directory, actions))
+    }
+
+    /// Fails unless the mirror's user may list a directory in the source snapshot.
+    async fn check_listable(&self, directory: &PlacedDirectory) -> Result<(), ClientError> {
+        let request = OpenInSnapshot { start: directory.in_goal, name: None };
+        if self.source.open_in_snapshot(&request).await?.rights.has(Right::List) {
+            return Ok(());
+        }
+
+        let user = Users(&self.source.client).who_am_i().await?.user.name.into();
+        let name = directory.path.without_slash().into();
+        Err(ClientError::Refused(Refusal::AccessDenied { user, right: Right::List, name }))
     }
 
     /// Lists a page of a target directory, and returns steps that remove names the source lacks.

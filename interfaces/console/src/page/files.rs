@@ -178,6 +178,9 @@ pub fn directory(route: &Route, listing: &Listing) -> Html {
             @else if !view.filter.is_empty() { (empty("No match", "No name in this folder contains that text.")) }
             @else if may_add { (empty("This folder is empty", "Drop files or folders here to upload them.")) }
             @else { (empty("No entries", "The folder is empty or does not exist.")) }
+            @if !listing.entries.is_empty() && !listing.rights.has(Right::List) {
+                p.soft { "You may not list this folder. It shows only the way to the folders that are shared with you." }
+            }
             @if view.order != Order::Name && listing.next.is_some() {
                 p.soft { "Only the first " (searched) " names were compared." }
             }

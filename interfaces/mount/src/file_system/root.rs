@@ -45,9 +45,15 @@ impl RootAttributes {
     }
 
     /// Refreshes an inode's attributes for a reply. For the root, stops waiting in an outage.
-    pub async fn update(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
+    ///
+    /// Attributes from before `since` count as expired.
+    pub async fn update(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        since: Option<Instant>,
+    ) -> Result<(), Errno> {
         if inode.number() != InodeNumber::ROOT {
-            return self.volume.reading.update_attributes(inode).await;
+            return self.volume.reading.update_attributes_since(inode, since).await;
         }
 
         // The refresh outlives this call. Its retries show how long the outage lasts.
@@ -58,7 +64,7 @@ impl RootAttributes {
             let root = Arc::clone(inode);
             let refresh = async move {
                 let _turn = turn;
-                this.refresh(&root).await
+                this.refresh(&root, since).await
             };
             context.run_to_end(refresh).await
         };
@@ -82,7 +88,7 @@ impl RootAttributes {
         let permissions = || self.volume.names.permissions(inode);
         if self.is_unconfirmed(InodeNumber::ROOT) {
             let shown_permissions = permissions();
-            Box::pin(self.refresh(inode)).await?;
+            Box::pin(self.refresh(inode, None)).await?;
             if permissions() != shown_permissions {
                 *self.changed_at.lock() = Some(Instant::now());
                 return Err(Errno::STALE);
@@ -98,8 +104,8 @@ impl RootAttributes {
         Ok(())
     }
 
-    async fn refresh(&self, root: &Arc<Inode>) -> Result<(), Errno> {
-        self.volume.reading.update_attributes(root).await?;
+    async fn refresh(&self, root: &Arc<Inode>, since: Option<Instant>) -> Result<(), Errno> {
+        self.volume.reading.update_attributes_since(root, since).await?;
         self.is_unconfirmed.store(false, Ordering::Relaxed);
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use super::{Kernel, OpenFile};
 use crate::inode::Inode;
+use crate::interface::InodeNumber;
 use crate::job::Jobs;
 use dfs_core::types::range::FileSpan;
 use std::sync::Arc;
@@ -30,6 +31,15 @@ impl Kernel {
                 }
             };
             let _ = self.context.world.scope.blocking(drop_attributes).await;
+        }
+    }
+
+    /// Makes the kernel drop a directory's attributes, and ignore those in flight.
+    ///
+    /// This needs no worker. Without pages, the kernel takes no lock that a request can hold.
+    pub fn drop_directory_attributes(&self, directory: InodeNumber) {
+        if let Some(kernel) = self.cache.get() {
+            kernel.drop_attributes(directory);
         }
     }
 
@@ -112,8 +122,12 @@ impl Kernel {
 
     /// Drops outdated pages after a change through `file`, if any handle may use the cache.
     pub async fn update_cache(&self, file: &OpenFile) {
-        // A direct handle bypasses the page cache, but the file's other handles may not.
-        if !file.is_direct || file.inode.state.lock().handles().has_several() {
+        // A direct handle bypasses the page cache, but its mappings and other handles do not.
+        let may_use_pages = !file.is_direct || {
+            let state = file.inode.state.lock();
+            state.handles().has_several() || (file.can_map && state.kernel().has_read())
+        };
+        if may_use_pages {
             self.drop_outdated_cache(&file.inode).await;
         }
     }
@@ -123,7 +137,7 @@ impl Kernel {
     /// Memory-mapped pages are read without any request, so nothing else would refresh them. Each
     /// file has its own job, because an invalidation blocks while it has stalled reads or writes.
     pub fn start_invalidations<'a>(&'a self, jobs: &mut Jobs<'a>) {
-        for file in self.open_files().iter().filter(|file| !file.is_direct) {
+        for file in self.open_files().iter().filter(|file| file.can_use_pages()) {
             // A flag is returned only if the file needs a job. It stays set while the job runs,
             // which prevents a second one.
             if let Some(flag) = file.inode.state.lock().poll_drop_job(Instant::now()) {
@@ -142,7 +156,7 @@ impl Kernel {
 
     /// Makes the kernel write back a file's dirty mapped pages, by invalidating them.
     pub async fn flush_mapping(&self, file: &OpenFile) {
-        if file.is_writer && !file.is_direct {
+        if file.is_writer && file.can_use_pages() {
             self.drop_cache(&file.inode).await;
         }
     }

@@ -280,7 +280,11 @@ impl Listings {
     /// Requests the page of entries that follows the name `after`.
     ///
     /// The page size shrinks as more directories are open, to bound their total memory.
-    async fn list_after(&self, directory: &Inode, after: &NameBytes) -> Result<StoredPage, Errno> {
+    async fn list_after(
+        &self,
+        directory: &Arc<Inode>,
+        after: &NameBytes,
+    ) -> Result<StoredPage, Errno> {
         let after = if after.is_empty() { None } else { Some(after.clone()) };
         let limit =
             (LISTED_ENTRIES_MAX / self.directories.count().max(1)).clamp(1, LIST_PAGE_MAX) as u32;
@@ -299,6 +303,7 @@ impl Listings {
             Err(Errno::STALE) if is_removable => return Err(Errno::NOENT),
             page => page?,
         };
+        self.names.check_page(directory, &page).await?;
 
         let next_after = if page.more { page.entries.last().map(ListEntry::text) } else { None };
         Ok(StoredPage { entries: page.entries, next_after })

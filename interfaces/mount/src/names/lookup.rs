@@ -124,10 +124,11 @@ impl Names {
         if from == to { None } else { Some(self.moves.lock().await) }
     }
 
-    /// Records that this mount changed an inode's names.
+    /// Records that this mount changed an inode's names, which can end its lease without a recall.
     pub fn handle_relinked(&self, inode: &Inode) {
         self.threads.lock().handle_relinked(inode.id);
         self.kernel.handle_relinked(inode);
+        self.unprotect(inode.id);
     }
 
     /// Restarts an `open` once if the kernel may have ignored the size in the reply to its lookup.
@@ -281,7 +282,9 @@ impl Names {
         // A directory that may have had another name needs the checks of a full lookup.
         let is_moved = !self.other_names(name, Some(id), thread, cached_since).is_empty();
         let is_old = inode.state.lock().needs_refresh(Instant::now());
-        (!is_moved && !is_old).then_some(inode)
+        // The kernel could check another thread's permissions against the attributes in this reply.
+        let is_safe = self.context.settings.is_personal || self.context.leases.protects(id);
+        (!is_moved && !is_old && is_safe).then_some(inode)
     }
 
     /// Answers a lookup of a file in a snapshot, which never changes, from a recent reply.

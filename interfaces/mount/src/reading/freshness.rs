@@ -7,6 +7,9 @@
 //! Mappings and `sendfile` use pages without asking, and the kernel does not say which files are
 //! mapped. So the mount checks all open files that were read: at each lock or lock file, after
 //! recalls, and once a second. Only files without a read lease need a request for that.
+//!
+//! The kernel checks nothing before a read through a direct handle, such as that of an appender.
+//! The mount refreshes the file in the read itself, and raises the kernel's size in the background.
 
 use super::Reading;
 use crate::inode::Inode;
@@ -45,6 +48,25 @@ impl Reading {
         }
 
         self.combine_changes(inode).await
+    }
+
+    /// Like [`Reading::update_attributes`], but attributes from before `time` count as expired.
+    pub async fn update_attributes_since(
+        &self,
+        inode: &Arc<Inode>,
+        time: Option<Instant>,
+    ) -> Result<(), Errno> {
+        let needs_request =
+            || time.is_some_and(|time| inode.state.lock().require_confirmation_since(time));
+
+        let is_asking = needs_request();
+        self.update_attributes(inode).await?;
+
+        // A concurrent change by this mount can supersede the reply.
+        if is_asking && !inode.is_vanished_directory() && needs_request() {
+            self.update_attributes(inode).await?;
+        }
+        Ok(())
     }
 
     /// Returns true if a file lacks only the commit of its pending changes, which reads include.
@@ -96,11 +118,27 @@ impl Reading {
         self.raise_kernel_size(inode, size).await
     }
 
+    /// Raises the kernel's size of all open files whose reads do not refresh it.
+    pub async fn announce_unchecked_growth(&self) {
+        let files = self.kernel.shared_open_files(|file| file.is_direct && file.can_map);
+        self.announce_growth_of(&files).await;
+    }
+
+    /// Raises the kernel's size of those of `files` whose reads do not refresh it.
+    async fn announce_growth_of(&self, files: &[Arc<Inode>]) {
+        for inode in files {
+            if inode.state.lock().handles().has_unchecked_reader() {
+                // An unreadable end fails the read that reaches it.
+                let _ = Box::pin(self.announce_growth(inode, inode.size())).await;
+            }
+        }
+    }
+
     /// Raises the kernel's size of a file to `size`, which must not be zero.
     pub async fn raise_kernel_size(&self, inode: &Arc<Inode>, size: u64) -> Result<(), Errno> {
         // This also writes back that byte if a mapping has changed it.
         self.kernel.drop_cache(inode).await;
-        let file = OpenFile::new(inode, O_RDONLY, SubqueueId(0), self.context.client.history());
+        let file = OpenFile::new(inode, O_RDONLY, SubqueueId(0), &self.kernel);
         let last_byte = Box::pin(self.read(&file, (size - 1..size).into())).await;
         if let Ok(&[byte]) = last_byte.as_deref() {
             self.kernel.store_byte(inode, size - 1, byte).await;
@@ -134,7 +172,8 @@ impl Reading {
     /// Brings all other open files up to date after a lock on `locked_file` was granted.
     ///
     /// A program may use that lock to protect any of them.
-    pub async fn expire_open_files(&self, locked_file: &Inode) {
+    pub async fn expire_open_files(&self, locked_file: &Arc<Inode>) {
+        self.announce_growth_of(std::slice::from_ref(locked_file)).await;
         self.update_open_files(
             self.kernel.shared_open_files(|file| file.inode.id != locked_file.id),
         )
@@ -167,14 +206,16 @@ impl Reading {
     }
 
     /// Makes the next use of these files show all changes from before the leader's last reply.
-    async fn update_open_files(&self, mut files: Vec<Arc<Inode>>) {
+    async fn update_open_files(&self, open_files: Vec<Arc<Inode>>) {
+        let mut files = open_files.clone();
+
         // That reply has delivered all recalls, so this does not depend on the clock.
         files.retain(|inode| !self.confirm_by_lease(inode));
         self.kernel.expire_attributes(&files).await;
 
         // Mappings never check attributes, so also drop the cached pages of the files that have
         // changed.
-        files.retain(|inode| inode.state.lock().kernel().has_read());
+        files.retain(|inode| inode.state.lock().is_read_unchecked());
         let unchanged_ids = self.find_unchanged(&files).await.unwrap_or_default();
         files.retain(|inode| {
             let state = inode.state.lock();
@@ -184,6 +225,7 @@ impl Reading {
         for inodes in files.chunks(UPDATED_FILES_MAX) {
             join_all(inodes.iter().map(|inode| self.update_pages(inode))).await;
         }
+        self.announce_growth_of(&open_files).await;
     }
 
     /// Periodically refreshes open files with cached pages, which `mmap` and `sendfile` never
@@ -202,7 +244,7 @@ impl Reading {
             let mut files = self.kernel.shared_open_files(|_| true);
             files.retain(|inode| {
                 let state = inode.state.lock();
-                state.kernel().has_read() && state.file().is_some()
+                state.is_read_unchecked() && state.file().is_some()
             });
 
             let Some(unchanged_ids) = self.find_unchanged(&files).await else { continue };

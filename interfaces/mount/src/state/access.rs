@@ -15,16 +15,27 @@ pub struct Access {
     /// True if `rights` lacks `write` only because the inode is in a read-only mirror.
     is_read_only: bool,
     is_write_once: bool,
+    /// True if `rights` has ever included `list`.
+    was_listable: bool,
 }
 
 impl Access {
-    pub const NONE: Access =
-        Access { rights: Rights::NONE, is_read_only: false, is_write_once: false };
+    pub const NONE: Access = Access {
+        rights: Rights::NONE,
+        is_read_only: false,
+        is_write_once: false,
+        was_listable: false,
+    };
 
     /// Returns true if the inode is write-once: it is in a bucket with versioning, where stored
     /// content never changes.
     pub fn is_write_once(&self) -> bool {
         self.is_write_once
+    }
+
+    /// Returns true if the user had the right `list` at any time since the inode was cached.
+    pub fn was_listable(&self) -> bool {
+        self.was_listable
     }
 
     /// Forgets the right to read, until a reply shows it again.
@@ -35,6 +46,7 @@ impl Access {
     /// Copies the directory's rights, because they also apply to each of its entries.
     pub(super) fn inherit_rights(&mut self, directory: Access) {
         self.rights = directory.rights;
+        self.was_listable |= directory.rights.has(Right::List);
     }
 }
 
@@ -57,6 +69,7 @@ impl InodeState {
             rights: reply.rights,
             is_read_only: reply.is_read_only,
             is_write_once: reply.is_sealed || stays_write_once,
+            was_listable: self.access.was_listable || reply.rights.has(Right::List),
         };
     }
 

@@ -187,6 +187,15 @@ impl InodeState {
         self.freshness.refreshed_at = None;
     }
 
+    /// Makes `stat` ask the cluster and returns true, unless a request since `time` was answered.
+    pub fn require_confirmation_since(&mut self, time: Instant) -> bool {
+        let is_unconfirmed = self.freshness.confirmed_at < Some(time);
+        if is_unconfirmed {
+            self.require_refresh_after(time.max(self.freshness.doubted_at.unwrap_or(time)));
+        }
+        is_unconfirmed
+    }
+
     /// Invalidates the cached state, because the inode changed in the cluster before `time`.
     pub fn expire(&mut self, time: Instant) {
         // Ignore replies to earlier requests, and make both `stat` and `open` ask the cluster

@@ -38,9 +38,6 @@ fn tree(volume: &Arc<Volume>) -> Tree {
         child(TaskName::QueueRescue, |volume| {
             volume.writing.losses.clone().report_losses().boxed()
         }),
-        child(TaskName::DirectoryExpiry, |volume| {
-            volume.names.clone().expire_recalled_directories().boxed()
-        }),
         child(TaskName::CachedFileCheck, |volume| {
             volume.reading.clone().watch_read_files().boxed()
         }),

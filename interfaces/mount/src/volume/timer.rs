@@ -42,11 +42,13 @@ pub(super) async fn run(volume: Arc<Volume>) -> ! {
     let mut open_file_check = Periodic::new(OPEN_FILES_CHECK_INTERVAL);
     // This job sets its own pace, because rounds are too slow if many files are open.
     let mut touches = Periodic::new(Duration::ZERO);
+    let mut growth = Periodic::new(Duration::ZERO);
 
     loop {
         keep_alive.poll(&mut jobs, listings.keep_snapshots());
         open_file_check.poll(&mut jobs, locks.check_open_files());
         touches.poll(&mut jobs, writing.touch_written_files());
+        growth.poll(&mut jobs, reading.announce_unchecked_growth());
         jobs.run_during(sleep(kernel.round_pause())).await;
 
         kernel.start_invalidations(&mut jobs);
@@ -56,5 +58,6 @@ pub(super) async fn run(volume: Arc<Volume>) -> ! {
         reading.trim_files();
         writing.write_back.count_dirty_ranges();
         names.live.trim();
+        names.trim_directories();
     }
 }

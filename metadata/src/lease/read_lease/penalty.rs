@@ -1,9 +1,10 @@
 //! Withholds leases where they would slow writers down: on busy inodes, and from slow holders.
 
 use super::LeaseOwner;
-use dfs_core::lease::read_lease::Lease;
+use dfs_core::lease::read_lease::{Lease, LeaseKind};
 use dfs_core::limit::{
-    BUSY_LEASE_TIME, DELAY_MEMORY_FACTOR, LEASE_BAN_TIME, MOUNT_DELAY_MAX, USER_DELAY_MAX,
+    BUSY_LEASE_TIME, DELAY_MEMORY_FACTOR, LEASE_BAN_TIME, MOUNT_DELAY_MAX, QUIET_LEASE_TIME,
+    USER_DELAY_MAX,
 };
 use dfs_core::types::id::MountId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,12 +19,30 @@ pub(super) struct BusyLeases(BTreeMap<Lease, RecentRecall>);
 struct RecentRecall {
     forgotten_at: Duration,
     is_repeated: bool,
+    changed_at: Duration,
 }
 
 impl BusyLeases {
     pub fn handle_recall(&mut self, lease: Lease, now: Duration) {
         let is_repeated = self.0.get(&lease).is_some_and(|recall| now < recall.forgotten_at);
-        self.0.insert(lease, RecentRecall { forgotten_at: now + BUSY_LEASE_TIME, is_repeated });
+        let forgotten_at = now + BUSY_LEASE_TIME;
+        self.0.insert(lease, RecentRecall { forgotten_at, is_repeated, changed_at: now });
+    }
+
+    /// Records a change under a lease that needed no new recall.
+    pub fn handle_change(&mut self, lease: Lease, now: Duration) {
+        if let Some(recall) = self.0.get_mut(&lease).filter(|recall| recall.is_repeated) {
+            recall.changed_at = now;
+        }
+    }
+
+    /// Returns true if a lease must not be granted.
+    ///
+    /// Each path through a directory without a lease costs a request, so that ends with the changes.
+    pub fn withholds(&self, lease: Lease, now: Duration) -> bool {
+        let is_quiet = lease.kind == LeaseKind::Content
+            && self.0.get(&lease).is_some_and(|recall| now >= recall.changed_at + QUIET_LEASE_TIME);
+        self.contains(lease, now) && !is_quiet
     }
 
     pub fn contains(&self, lease: Lease, now: Duration) -> bool {

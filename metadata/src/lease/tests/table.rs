@@ -118,6 +118,28 @@ fn a_lease_that_is_recalled_twice_is_withheld_for_a_while() {
 }
 
 #[test]
+fn a_busy_lease_is_granted_once_its_directory_stops_changing() {
+    let mut leader = Leader::new();
+    for _ in 0..2 {
+        assert!(leader.grant(HOLDER, path(&[0])));
+        leader.touch(directory(0));
+        leader.acknowledge_all(HOLDER);
+    }
+
+    for _ in 0..3 {
+        leader.now += QUIET_LEASE_TIME / 2;
+        assert!(!leader.grant(HOLDER, path(&[0])));
+        leader.touch(directory(0));
+    }
+    leader.now += QUIET_LEASE_TIME;
+    assert!(leader.grant(HOLDER, path(&[0])));
+
+    leader.touch(directory(0));
+    leader.acknowledge_all(HOLDER);
+    assert!(!leader.grant(HOLDER, path(&[0])));
+}
+
+#[test]
 fn a_pending_recall_blocks_a_new_grant() {
     let mut leader = Leader::new();
     leader.cause_recall(HOLDER);

@@ -41,6 +41,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("A writer keeps half of its speed in a directory that a hundred mounts read."),
         scripted("budget-hundred-mounts", 3, 1, hundred_mounts)
             .shows("A hundred mounts with one client file write, lock and outlast an election."),
+        scripted("budget-shared-parent", 1, 1, shared_parent)
+            .shows("Mounts that work in separate directories pay nothing for their common parent."),
         scripted("budget-unused-mount", 1, 1, unused_mount)
             .shows("An unused mount only asks for the metadata nodes, every five minutes."),
         scripted("budget-read-storm", 1, 2, read_storm)
@@ -130,6 +132,10 @@ async fn long_turns(stage: &Stage<'_>) {
 
 async fn hundred_readers(stage: &Stage<'_>) {
     check_budgets(stage, async |test| test.write_among_readers(100).await).await;
+}
+
+async fn shared_parent(stage: &Stage<'_>) {
+    check_budgets(stage, async |test| test.share_parent(4).await).await;
 }
 
 async fn hundred_mounts(stage: &Stage<'_>) {

@@ -20,7 +20,6 @@ pub const MOUNT_TASKS: &[TaskName] = &[
     TaskName::LeaseRenewal,
     TaskName::ChangeQueue,
     TaskName::QueueRescue,
-    TaskName::DirectoryExpiry,
     TaskName::ClaimRetry,
     TaskName::WriteReport,
     TaskName::CachedFileCheck,

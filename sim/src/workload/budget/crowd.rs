@@ -8,7 +8,7 @@ use crate::workload::content::Content;
 use crate::workload::mount::{Access, Kernel};
 use crate::world::offload::WorkDelays;
 use dfs_client::{ClientSettings, FileName, ReaderSource, UploadRequest};
-use dfs_core::limit::{BURST_CHANGES, CHUNK_BYTES_MIN};
+use dfs_core::limit::{BURST_CHANGES, CHUNK_BYTES_MIN, QUIET_LEASE_TIME};
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{DelegationMode, LockMode, WhoLeads};
 use futures_util::future::{FutureExt, try_join_all};
@@ -63,6 +63,42 @@ impl BudgetTest<'_> {
         let cost = self.meter.measure("an election", election.boxed_local()).await?;
         self.meter.expect_within(&cost, Budget::writing(mounts.len(), 25.0, 1.5));
         self.meter.expect_at_most(&cost, cost.time_ms, 6000, "ms");
+
+        self.unmount(&mounts).await;
+        Ok(())
+    }
+
+    /// Lets mounts work in their own directories, which they have just created in one parent.
+    ///
+    /// Once the parent stops changing, paths through it must cost no calls.
+    pub async fn share_parent(&self, count: u64) -> Verdict {
+        const STATS: u32 = 50;
+
+        let mounts = try_join_all((0..count).map(|_| self.mount_holder(None))).await?;
+        let threads: Vec<_> = mounts.iter().map(|mount| mount.thread(MAIN_THREAD)).collect();
+        for (number, thread) in threads.iter().enumerate() {
+            thread.make_directory(&format!("/{number}")).await?;
+            thread.write_file(&format!("/{number}/file"), b"own").await?;
+        }
+
+        let stat_all = async || -> Verdict {
+            for (number, thread) in threads.iter().enumerate() {
+                thread.stat(&format!("/{number}/file")).await?;
+            }
+            Ok(())
+        };
+        sleep(QUIET_LEASE_TIME).await;
+        stat_all().await?;
+
+        let work = async {
+            for _ in 0..STATS {
+                sleep(QUIET_LEASE_TIME / 16).await;
+                stat_all().await?;
+            }
+            Ok(())
+        };
+        let cost = self.meter.measure("paths through a quiet parent", work.boxed_local()).await?;
+        self.meter.expect_within(&cost, Budget { calls: NOISE_CALLS, entries: None });
 
         self.unmount(&mounts).await;
         Ok(())

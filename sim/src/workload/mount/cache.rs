@@ -47,6 +47,7 @@ pub struct CachedInode {
     /// How often this kernel has removed or renamed one of a directory's entries.
     pub removals: u64,
     pub size: u64,
+    pub links: u32,
     modified: Option<FileTime>,
     /// The value of [`Caches::version`] when the attributes were last updated or invalidated.
     version: u64,
@@ -158,6 +159,7 @@ impl CachedInode {
 
         self.modified = Some(attributes.modified);
         self.size = attributes.size;
+        self.links = attributes.links;
         self.valid_until = Some(Instant::now() + ttl);
     }
 
@@ -190,6 +192,10 @@ pub fn pages_of(range: &Range<u64>) -> Range<u64> {
 }
 
 impl KernelCache for SharedCaches {
+    fn can_map_direct_files(&self) -> bool {
+        true
+    }
+
     fn drop_attributes(&self, inode: InodeNumber) {
         let Caches { inodes, version, .. } = &mut *self.0.lock();
         *version += 1;

@@ -19,8 +19,8 @@ use bytes::Bytes;
 use dfs_core::model::{EntryKind, IfExists};
 use dfs_core::wire::metadata::FileOwner;
 use dfs_mount::{
-    AttributeRequest, Caller, Entry, Errno, FileSystem, HandleNumber, InodeNumber, Opened,
-    WriteOrigin,
+    AttributeRequest, Attributes, Caller, Entry, Errno, FileSystem, HandleNumber, InodeNumber,
+    Opened, WriteOrigin,
 };
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -298,27 +298,36 @@ impl Kernel {
 
     /// Returns an inode's size, after refreshing its cached attributes if they have expired.
     async fn size(&self, inode: InodeNumber) -> Result<u64, Errno> {
-        if !self.caches().inode(inode).is_valid() {
-            let cache_version = self.caches().version;
-            let attributes = self.files.attributes(inode).await?;
-            self.caches().update(&attributes, attributes.valid, cache_version);
-        }
-
+        self.fetch_if_expired(inode).await?;
         Ok(self.caches().inode(inode).size)
     }
 
     /// Returns the size that stat(2) shows. Sends no request for cached names and attributes.
     async fn size_at(&self, path: &str, lookup: Lookup) -> Result<u64, Errno> {
         let inode = self.walk(path, lookup).await?;
+        let uncached = self.fetch_if_expired(inode).await?;
+        Ok(uncached.map_or_else(|| self.caches().inode(inode).size, |attributes| attributes.size))
+    }
+
+    /// Like [`Kernel::size_at`], for the link count.
+    async fn links_at(&self, path: &str, lookup: Lookup) -> Result<u32, Errno> {
+        let inode = self.walk(path, lookup).await?;
+        let uncached = self.fetch_if_expired(inode).await?;
+        Ok(uncached.map_or_else(|| self.caches().inode(inode).links, |attributes| attributes.links))
+    }
+
+    /// Requests an inode's attributes, unless the cached ones are valid.
+    ///
+    /// stat(2) shows the reply even if an invalidation keeps it out of the cache.
+    async fn fetch_if_expired(&self, inode: InodeNumber) -> Result<Option<Attributes>, Errno> {
         if self.caches().inode(inode).is_valid() {
-            return Ok(self.caches().inode(inode).size);
+            return Ok(None);
         }
 
-        // The program gets the reply even if an invalidation keeps it out of the cache.
         let cache_version = self.caches().version;
         let attributes = self.files.attributes(inode).await?;
         self.caches().update(&attributes, attributes.valid, cache_version);
-        Ok(attributes.size)
+        Ok(Some(attributes))
     }
 
     /// Resolves the parent directory of `path`. Returns it with the path's last component.
@@ -339,6 +348,7 @@ impl Kernel {
             self.files.make_directory(directory, name.as_ref(), 0o755, self.creator).await?;
         self.pass_preemption_point().await;
         self.caches().enter(directory, name, &entry);
+        self.caches().inode(directory).valid_until = None;
         Ok(())
     }
 
@@ -525,8 +535,26 @@ impl Kernel {
         self.files.flush(file.opened.handle, self.process.into()).await
     }
 
-    /// Reads a range through the page cache.
+    /// Reads a range from the mount, whatever the cached size is. A short reply ends the read.
+    async fn read_direct(&self, file: OpenFile, range: Range<u64>) -> Result<Bytes, Errno> {
+        let mut bytes = Vec::new();
+        for start in range.clone().step_by(REQUEST_BYTES as usize) {
+            let span = (start..range.end.min(start + REQUEST_BYTES)).into();
+            let reply = self.files.read(file.opened.handle, span, file.access.0).await?;
+            bytes.extend_from_slice(&reply);
+            if (reply.len() as u64) < REQUEST_BYTES {
+                break;
+            }
+        }
+        Ok(bytes.into())
+    }
+
+    /// Reads a range, through the page cache unless the handle is direct.
     async fn read(&self, file: OpenFile, range: Range<u64>) -> Result<Bytes, Errno> {
+        if file.opened.is_direct {
+            return Box::pin(self.read_direct(file, range)).await;
+        }
+
         // Refresh the attributes, which drops the cached pages if the file has changed.
         self.size(file.inode).await?;
 

@@ -63,7 +63,7 @@ impl HotTree<'_> {
         let side = subject.side_directory();
         let create = Call::WriteFile(path.clone(), subject.content(1));
         let calls = match kind {
-            ChangeKind::MoveDirectory => vec![Call::MakeDirectory(path)],
+            ChangeKind::MoveDirectory | ChangeKind::AddDirectory => vec![Call::MakeDirectory(path)],
             ChangeKind::Replace => vec![create, Call::MakeDirectory(side)],
             ChangeKind::AppendToLink => {
                 let link = Call::Link(path, format!("{side}/f"));
@@ -169,6 +169,7 @@ impl HotTree<'_> {
             ChangeKind::Replace if matches!(writer, Writer::Mount(_)) => {
                 vec![Call::WriteFile(side_path.clone(), content), Call::Rename(side_path, path)]
             }
+            ChangeKind::AddDirectory => vec![Call::MakeDirectory(path)],
             ChangeKind::Recreate if version.is_multiple_of(2) => vec![Call::Unlink(path)],
             ChangeKind::Replace | ChangeKind::Recreate => vec![Call::WriteFile(path, content)],
             ChangeKind::Rename | ChangeKind::MoveDirectory => {

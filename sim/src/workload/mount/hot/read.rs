@@ -48,7 +48,7 @@ impl Reader {
         match probe {
             Probe::Open(_) => is_guest,
             Probe::Content(_) => !is_guest && self != Reader::Client,
-            Probe::Exists(_) | Probe::Size(_) | Probe::List(_) => true,
+            Probe::Exists(_) | Probe::Size(_) | Probe::Links(_) | Probe::List(_) => true,
         }
     }
 }
@@ -152,11 +152,12 @@ impl HotTree<'_> {
         let versions = subject.versions.borrow();
         let known = versions.known.clone();
 
-        // The kernel updates a cached name when its own change returns. Others can see it earlier.
+        // The kernel updates its caches when its own change returns. Others can see it earlier.
         let author_listed_at =
             subject.author.get().and_then(|mount| subject.listed_at.borrow().get(&mount).copied());
-        let may_be_cached = subject.kind == ChangeKind::MoveDirectory
-            || author_listed_at.is_some_and(|time| time.elapsed() < KERNEL_NAME_TIME);
+        let may_be_cached =
+            matches!(subject.kind, ChangeKind::MoveDirectory | ChangeKind::AddDirectory)
+                || author_listed_at.is_some_and(|time| time.elapsed() < KERNEL_NAME_TIME);
         let awaits_own_change = reader.is_author_of(subject) && may_be_cached;
         let oldest = if awaits_own_change { versions.latest - 1 } else { known.number };
 
@@ -168,6 +169,9 @@ impl HotTree<'_> {
         let call = match read.probe {
             Probe::Size(path) => {
                 return self.size_at(read.reader, path).await.map(Observation::Size);
+            }
+            Probe::Links(path) => {
+                return self.links_at(read.reader, path).await.map(Observation::Links);
             }
             Probe::Exists(path) => {
                 return match self.size_at(read.reader, path).await {
@@ -213,6 +217,17 @@ impl HotTree<'_> {
             Some(ListEntry::File(file)) => Ok(file.size),
             Some(ListEntry::Directory(_)) => Ok(0),
             None => Err(Errno::NOENT),
+        }
+    }
+
+    async fn links_at(&self, reader: Reader, path: &str) -> Result<u64, Errno> {
+        if let Reader::Mount(mount) = reader {
+            return self.program(mount).await?.links_at(path).await.map(u64::from);
+        }
+
+        match self.machines.admin.user.client().tree().find(full_name(path)).await.map_err(errno)? {
+            Some(ListEntry::Directory(directory)) => Ok(directory.subdirectories + 2),
+            _ => Err(Errno::NOENT),
         }
     }
 

@@ -25,18 +25,21 @@ pub enum ChangeKind {
     Rename,
     /// A directory gets the next name.
     MoveDirectory,
+    /// The directory gains a subdirectory, which raises its link count.
+    AddDirectory,
     /// The guest loses and regains the right to read a file.
     Regrant,
 }
 
 impl ChangeKind {
-    pub const ALL: [ChangeKind; 7] = [
+    pub const ALL: [ChangeKind; 8] = [
         ChangeKind::Append,
         ChangeKind::AppendToLink,
         ChangeKind::Replace,
         ChangeKind::Recreate,
         ChangeKind::Rename,
         ChangeKind::MoveDirectory,
+        ChangeKind::AddDirectory,
         ChangeKind::Regrant,
     ];
 }
@@ -46,6 +49,7 @@ impl ChangeKind {
 pub(super) enum Probe {
     Exists(String),
     Size(String),
+    Links(String),
     Open(String),
     Content(String),
     List(String),
@@ -58,11 +62,12 @@ pub(super) enum Observation {
     Absent,
     Denied,
     Size(u64),
+    Links(u64),
     Content(Bytes),
     Names(BTreeSet<String>),
 }
 
-/// A directory with at most one entry, which one writer at a time changes.
+/// A directory that one writer at a time changes. Most kinds have at most one entry.
 pub struct Subject {
     pub kind: ChangeKind,
     /// The directory's absolute path in the mounts.
@@ -117,7 +122,7 @@ impl Subject {
     fn name(&self, version: u64) -> String {
         match self.kind {
             ChangeKind::Rename => format!("f{version}"),
-            ChangeKind::MoveDirectory => format!("d{version}"),
+            ChangeKind::MoveDirectory | ChangeKind::AddDirectory => format!("d{version}"),
             _ => "f".to_owned(),
         }
     }
@@ -146,6 +151,7 @@ impl Subject {
             ChangeKind::Rename | ChangeKind::MoveDirectory => {
                 (latest - 1..=latest + 1).map(|version| Probe::Exists(self.path(version))).collect()
             }
+            ChangeKind::AddDirectory => return vec![Probe::Links(self.directory.clone())],
             ChangeKind::Recreate => vec![Probe::Exists(path)],
             ChangeKind::Regrant => vec![Probe::Open(path)],
         };
@@ -165,6 +171,7 @@ impl Subject {
             Probe::Open(_) if is_even => Observation::Denied,
             Probe::Open(_) => Observation::Present,
             Probe::Size(_) => Observation::Size(version),
+            Probe::Links(_) => Observation::Links(version + 2),
             Probe::Content(_) => Observation::Content(self.content(version)),
             Probe::List(_) => {
                 Observation::Names(exists.then(|| self.name(version)).into_iter().collect())

@@ -280,6 +280,12 @@ impl<'w> Program<'w> {
         run(self.machine, self.kernel.process, format!("Stat({path:?})"), execute).await
     }
 
+    /// Like [`Program::size_at`], for the link count.
+    pub async fn links_at(&self, path: &str) -> Result<u32, Errno> {
+        let execute = self.kernel.retry(async |lookup| self.kernel.links_at(path, lookup).await);
+        run(self.machine, self.kernel.process, format!("Stat({path:?})"), execute).await
+    }
+
     /// Returns the attributes that the mount shows for a path: statx(2) with `AT_STATX_FORCE_SYNC`.
     pub async fn attributes_at(&self, path: &str) -> Result<Attributes, Errno> {
         let execute = self.kernel.retry(async |lookup| {

@@ -358,6 +358,25 @@ async fn an_endpoint_that_does_not_serve_does_not_respond() {
     assert_eq!(outcome, Err(CallError::Unreachable(UnreachableReason::Silent)));
 }
 
+/// A server drops a handshake that takes too long. The client must report that cause, and retry.
+#[tokio::test]
+async fn an_abandoned_handshake_is_not_taken_for_another_protocol() {
+    let fixture = Fixture::new();
+    let server = bind(&fixture.world, fixture.identity(Role::Storage, "1"));
+    server.shared.quinn.set_server_config(Some(server.shared.configs.server.clone()));
+    let client = fixture.endpoint(Role::Client, "alice");
+
+    let destination = storage(1, &server);
+    let request = Echo(vec![]);
+    let peers = client.peers();
+    let call = peers.call(&destination, ConnectionClass::Control, &request, within(5));
+    let abandon = async { drop(server.shared.quinn.accept().await.unwrap().accept().unwrap()) };
+    let (outcome, ()) = tokio::join!(call, abandon);
+
+    assert_eq!(outcome, Err(CallError::Unreachable(UnreachableReason::HandshakeTimedOut)));
+    assert!(outcome.unwrap_err().is_retryable());
+}
+
 #[tokio::test]
 async fn impossible_settings_are_refused() {
     let fixture = Fixture::new();

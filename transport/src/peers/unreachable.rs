@@ -9,7 +9,7 @@ use dfs_core::advice;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{NodeId, Role};
 use dfs_core::wire;
-use quinn::{ConnectError, Connection, ConnectionError, VarInt};
+use quinn::{ConnectError, Connection, ConnectionError, TransportErrorCode, VarInt};
 use std::fmt;
 
 /// Why a certificate was refused.
@@ -78,6 +78,9 @@ pub enum UnreachableReason {
     /// The connection to the peer was lost.
     #[error("the connection was lost")]
     Lost,
+    /// The peer abandoned the TLS handshake. QUIC cannot carry a reason at that stage.
+    #[error("the handshake timed out, or the peer stopped during it; check the load on both sides")]
+    HandshakeTimedOut,
     /// The peer has reached its limit of connections.
     #[error("the peer is not accepting any more connections")]
     Busy,
@@ -223,15 +226,12 @@ impl From<&ConnectionError> for UnreachableReason {
     /// One in `ConnectionClosed` came from the peer, and concerns ours.
     fn from(error: &ConnectionError) -> UnreachableReason {
         match error {
-            ConnectionError::TransportError(error) => certificate_fault(error.code.into())
-                .map_or(UnreachableReason::NotAPeer, UnreachableReason::PeerCertificate),
-            ConnectionError::ConnectionClosed(close)
-                if close.error_code == quinn::TransportErrorCode::CONNECTION_REFUSED =>
-            {
-                UnreachableReason::Busy
+            ConnectionError::TransportError(error) => {
+                of_code(error.code, UnreachableReason::PeerCertificate)
             }
-            ConnectionError::ConnectionClosed(close) => certificate_fault(close.error_code.into())
-                .map_or(UnreachableReason::NotAPeer, UnreachableReason::OwnCertificate),
+            ConnectionError::ConnectionClosed(close) => {
+                of_code(close.error_code, UnreachableReason::OwnCertificate)
+            }
             ConnectionError::ApplicationClosed(close) => UnreachableReason::of_close(close),
             ConnectionError::VersionMismatch => UnreachableReason::NotAPeer,
             ConnectionError::TimedOut => UnreachableReason::Silent,
@@ -251,6 +251,25 @@ impl From<ConnectError> for UnreachableReason {
             }
             _ => UnreachableReason::BadAddress,
         }
+    }
+}
+
+/// Classifies a QUIC error code. `of_fault` says whose certificate a TLS alert concerns.
+fn of_code(
+    code: TransportErrorCode,
+    of_fault: fn(CertificateFault) -> UnreachableReason,
+) -> UnreachableReason {
+    match code {
+        TransportErrorCode::CONNECTION_REFUSED => UnreachableReason::Busy,
+        // The first replaces any close code during the handshake (RFC 9000, section 10.2.3). The
+        // second means that the retry token of a busy peer has expired.
+        TransportErrorCode::APPLICATION_ERROR | TransportErrorCode::INVALID_TOKEN => {
+            UnreachableReason::HandshakeTimedOut
+        }
+        TransportErrorCode::NO_ERROR | TransportErrorCode::INTERNAL_ERROR => {
+            UnreachableReason::Lost
+        }
+        _ => certificate_fault(code.into()).map_or(UnreachableReason::NotAPeer, of_fault),
     }
 }
 

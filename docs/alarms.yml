@@ -61,7 +61,7 @@ groups:
           problems: "{{ $labels.kind }}"
           summary: "data cannot be read or written, or may be lost ({{ $labels.kind }}); see dfs-cli status"
       - alert: DfsLastingProblem
-        expr: max by (kind) (dfs_problems{level=~"warning|unknown", kind!~"host_down|disk_failed|chunks_under_replicated|metadata_nodes_degraded"}) > 0
+        expr: max by (kind) (dfs_problems{level=~"warning|unknown", kind!~"host_down|disk_failed|gateways_down|chunks_under_replicated|metadata_nodes_degraded"}) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:

@@ -20,6 +20,7 @@ mod encryption;
 pub mod enrolment;
 pub mod file;
 pub mod format;
+mod heartbeat;
 pub mod init;
 pub mod interrupt;
 pub mod join;

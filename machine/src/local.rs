@@ -72,11 +72,11 @@ pub fn request_start(home: &Path, program: &Path) -> Result<(), Failure> {
 /// Starts a node with the program and environment given in the [`START`] file in `home`.
 ///
 /// Then deletes that file. An error is also written to the node's log.
-pub(crate) fn start(home: &Path, arguments: &[OsString]) -> io::Result<Child> {
+pub(crate) fn start(home: &Path, arguments: &[OsString], stdin: Stdio) -> io::Result<Child> {
     let start = || {
         let StartRequest { program, environment } =
             serde_json::from_slice(&std::fs::read(home.join(START))?)?;
-        spawn(Command::new(program).args(arguments).env_clear().envs(environment), home)
+        spawn(Command::new(program).args(arguments).env_clear().envs(environment), home, stdin)
     };
 
     let outcome = start().inspect_err(|cause| {
@@ -91,9 +91,9 @@ pub(crate) fn start(home: &Path, arguments: &[OsString]) -> io::Result<Child> {
 /// Runs `command` in the directory `home`, and creates the files [`LOG`] and [`PID`] there.
 ///
 /// The child gets its own process group, so Ctrl-C on the terminal does not reach it.
-pub fn spawn(command: &mut Command, home: &Path) -> io::Result<Child> {
+pub fn spawn(command: &mut Command, home: &Path, stdin: Stdio) -> io::Result<Child> {
     let log = log_file::open(&home.join(LOG))?;
-    command.arg0(PROGRAM).process_group(0).current_dir(home).stdin(Stdio::null());
+    command.arg0(PROGRAM).process_group(0).current_dir(home).stdin(stdin);
     let mut child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
 
     // Write the pid file, unless the child has already exited.

@@ -36,7 +36,7 @@ struct ServiceState {
     directory: MachineDirectory,
     /// The contents of `machine.toml`. Receivers are woken only if the nodes change.
     file: watch::Sender<MachineFile>,
-    /// The nodes that do not run, or that keep exiting.
+    /// The nodes that do not run, keep exiting, or have stopped sending heartbeats.
     down_nodes: watch::Sender<BTreeSet<NodeName>>,
     children: Children,
     /// The connection to the cluster.

@@ -131,6 +131,9 @@ pub trait NodeProcess: Send {
     /// Returns the exit status as text, or `None` while the process runs.
     fn exit(&mut self) -> Option<String>;
 
+    /// Returns true if the process has sent a heartbeat since the last call. Only gateways do.
+    fn take_heartbeat(&mut self) -> bool;
+
     /// Asks the process to stop.
     fn terminate(&mut self);
 

@@ -18,7 +18,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The cap on the default number of threads. Each thread has its own connections to all nodes.
 const THREADS_DEFAULT_MAX: usize = 4;
@@ -54,6 +54,8 @@ pub struct GatewayNode {
     metrics_address: Option<SocketAddr>,
     /// Asks the servers to stop. Each keeps a receiver until its requests have finished.
     stopping: watch::Sender<bool>,
+    /// The heartbeat of each thread that serves S3.
+    heartbeats: Vec<Arc<Notify>>,
     supervisor: Supervisor,
 }
 
@@ -92,11 +94,14 @@ impl GatewayNode {
             stopping: stopping.clone(),
         };
         let threads = settings.threads.unwrap_or(world.scope.cores().min(THREADS_DEFAULT_MAX));
+        let heartbeats: Vec<Arc<Notify>> = (0..threads).map(|_| Arc::default()).collect();
         let status = Arc::new(TreeStatus::default());
 
         // No actor needs another one, so each restarts alone.
-        let mut children: Vec<_> =
-            (1..=threads).map(|number| s3_server(world, number, server.clone())).collect();
+        let mut children: Vec<_> = (1..)
+            .zip(&heartbeats)
+            .map(|(number, heartbeat)| s3_server(world, number, heartbeat.clone(), server.clone()))
+            .collect();
         children.extend(server.tls.clone().map(certificate_reloader));
         children.extend(console_listener.map(|listener| console(world, listener, server.clone())));
         children.extend(
@@ -111,7 +116,7 @@ impl GatewayNode {
         let supervisor = Supervisor::start(&world.scope, tree, status).await?;
 
         tracing::info!(%address, https = server.tls.is_some(), threads, "serving S3");
-        Ok(GatewayNode { address, metrics_address, stopping, supervisor })
+        Ok(GatewayNode { address, metrics_address, stopping, heartbeats, supervisor })
     }
 
     /// Returns the TCP address on which the gateway serves S3.
@@ -124,6 +129,13 @@ impl GatewayNode {
     #[must_use]
     pub fn metrics_address(&self) -> Option<SocketAddr> {
         self.metrics_address
+    }
+
+    /// Waits until each thread that serves S3 has run since the last call. This takes a second.
+    pub async fn wait_for_threads(&self) {
+        for heartbeat in &self.heartbeats {
+            heartbeat.notified().await;
+        }
     }
 
     /// Waits until the supervisor stops restarting failed actors, and returns the reason.
@@ -160,10 +172,16 @@ fn console(world: &World, listener: TcpListener, arguments: ServerArguments) -> 
 }
 
 /// Defines the actor that serves S3 on the thread with this `number`.
-fn s3_server(world: &World, number: usize, arguments: ServerArguments) -> Child {
+fn s3_server(
+    world: &World,
+    number: usize,
+    heartbeat: Arc<Notify>,
+    arguments: ServerArguments,
+) -> Child {
     let world = world.clone();
     Child::new(&format!("S3Server-{number}"), &ActorSlot::new(), move |scope| {
-        (ServerActor { world: world.with_scope(scope), number }, arguments.clone())
+        let heartbeat = heartbeat.clone();
+        (ServerActor { world: world.with_scope(scope), number, heartbeat }, arguments.clone())
     })
 }
 

@@ -1,5 +1,6 @@
 //! The process of an S3 gateway: runs it until a signal arrives or it fails.
 
+use crate::heartbeat::HeartbeatSender;
 use crate::interrupt::Interrupt;
 use crate::lock::LockFile;
 use dfs_client::failure::Failure;
@@ -12,13 +13,17 @@ use dfs_transport::world::World;
 /// After the first signal, running requests may finish. A second signal stops the process at once.
 ///
 /// The gateway of a machine holds `lock` while it serves, so that `doctor` can tell it from another
-/// program on its port.
+/// program on its port. It also sends heartbeats to the machine's service.
 pub async fn run(
     world: &World,
     settings: &GatewaySettings,
     lock: Option<LockFile>,
 ) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen()?;
+    let service = lock.as_ref().and_then(|_| HeartbeatSender::from_stdin());
+    let send_heartbeat = || service.iter().for_each(HeartbeatSender::send);
+    send_heartbeat();
+
     let gateway = GatewayNode::start(world, settings).await;
     let gateway = gateway.map_err(Failure::other)?;
 
@@ -27,9 +32,17 @@ pub async fn run(
         None => None,
     };
 
+    // This thread serves the console, so a heartbeat covers that too.
+    let send_heartbeats = async {
+        loop {
+            gateway.wait_for_threads().await;
+            send_heartbeat();
+        }
+    };
     let outcome = tokio::select! {
         () = interrupt.received() => Ok(()),
         error = gateway.failed() => Err(Failure::other(error)),
+        never = send_heartbeats => never,
     };
     match &outcome {
         Ok(()) => tracing::info!("shutting down"),

@@ -22,6 +22,10 @@ use tokio::time::{Instant, sleep};
 
 /// A restarted process counts as down until it has run for this long.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
+/// A gateway counts as down after this many ticks without a heartbeat, which is 10 s.
+///
+/// Ticks are counted instead of time, so that a pause of the service is not taken for silence.
+const SILENT_TICKS_MAX: u32 = 40;
 /// How long a node may take to stop before it is killed: slightly more than its own
 /// [`STOP_TIMEOUT`].
 const NODE_STOP_TIMEOUT: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
@@ -44,6 +48,8 @@ enum ProcessState {
         process: Box<dyn NodeProcess>,
         /// From when the process counts as healthy.
         healthy_from: Instant,
+        /// The ticks since the last heartbeat. `None` if the service expects no heartbeats.
+        silent_ticks: Option<u32>,
     },
     /// The process was asked to stop, and has not exited yet.
     Stopping { process: Box<dyn NodeProcess>, since: Instant },
@@ -121,9 +127,7 @@ impl Children {
     /// Takes the next step to stop the gateways. Returns true once they are gone.
     pub fn stop_gateways(&self) -> bool {
         let processes = self.processes.lock();
-        let is_gateway = |node: &MachineNode| node.name.role == Role::Gateway;
-        let gateways =
-            processes.iter().filter(|process| process.job.node().is_some_and(is_gateway));
+        let gateways = processes.iter().filter(|process| process.job.is_gateway());
         gateways.filter(|process| !process.stop()).count() == 0
     }
 
@@ -135,7 +139,7 @@ impl Children {
         nodes.peek().is_some() && nodes.all(|node| node.is_idle())
     }
 
-    /// Returns the nodes that do not run, or that keep exiting.
+    /// Returns the nodes that do not run, keep exiting, or have stopped sending heartbeats.
     pub fn down(&self) -> BTreeSet<NodeName> {
         let processes = self.processes.lock();
         processes
@@ -173,6 +177,10 @@ impl Job {
         if let Job::Node(node) = self { Some(node) } else { None }
     }
 
+    fn is_gateway(&self) -> bool {
+        self.node().is_some_and(|node| node.name.role == Role::Gateway)
+    }
+
     fn name(&self) -> String {
         match self {
             Job::Node(node) => node.name.to_string(),
@@ -203,6 +211,7 @@ impl ChildProcess {
                 Err(failure) if self.is_local() => tracing::info!("{failure}"),
                 Err(failure) => return failure,
             }
+            self.check_heartbeat();
             sleep(TICK).await;
         }
     }
@@ -250,7 +259,10 @@ impl ChildProcess {
             Failure::other(format_args!("cannot start {}: {cause}", self.name()))
         })?;
 
-        *state = ProcessState::Running { process, healthy_from: Instant::now() + probation };
+        // A local cluster can run an older build, so expect heartbeats there only after the first.
+        let silent_ticks = (self.job.is_gateway() && !self.is_local()).then_some(0);
+        let healthy_from = Instant::now() + probation;
+        *state = ProcessState::Running { process, healthy_from, silent_ticks };
         Ok(())
     }
 
@@ -262,6 +274,25 @@ impl ChildProcess {
 
         *state = ProcessState::Down;
         Err(Failure::other(format_args!("{} exited ({status})", self.name())))
+    }
+
+    /// Counts a tick of silence, unless the process has sent a heartbeat.
+    fn check_heartbeat(&self) {
+        let mut state = self.state.lock();
+        let ProcessState::Running { process, silent_ticks, .. } = &mut *state else { return };
+        let was_silent = *silent_ticks == Some(SILENT_TICKS_MAX);
+
+        *silent_ticks = if process.take_heartbeat() {
+            Some(0)
+        } else {
+            silent_ticks.map(|ticks| SILENT_TICKS_MAX.min(ticks + 1))
+        };
+
+        match (was_silent, *silent_ticks == Some(SILENT_TICKS_MAX)) {
+            (false, true) => tracing::error!("{} does not respond", self.name()),
+            (true, false) => tracing::info!("{} responds again", self.name()),
+            _ => {}
+        }
     }
 
     /// Returns true for a node of a local test cluster. Only those have a home directory.
@@ -280,12 +311,14 @@ impl ChildProcess {
         matches!(*self.state.lock(), ProcessState::Down) && self.waits_for_request()
     }
 
-    /// Returns true if the process runs or is about to. After a failure, it must have run for a
-    /// while.
+    /// Returns true if the process responds or is about to start. After a failure, it must have
+    /// run for a while.
     fn is_healthy(&self) -> bool {
         match *self.state.lock() {
             ProcessState::New => true,
-            ProcessState::Running { healthy_from, .. } => healthy_from <= Instant::now(),
+            ProcessState::Running { healthy_from, silent_ticks, .. } => {
+                healthy_from <= Instant::now() && silent_ticks != Some(SILENT_TICKS_MAX)
+            }
             ProcessState::Down | ProcessState::Stopping { .. } | ProcessState::Stopped => false,
         }
     }

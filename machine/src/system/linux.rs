@@ -2,6 +2,7 @@
 
 use super::{FileSystem, Lock, LockKind, NodeProcess, System};
 use crate::file::MachineNode;
+use crate::heartbeat::HeartbeatReceiver;
 use crate::label::DiskLabel;
 use crate::privileges::{Owner, Privileges, user_name};
 use crate::probe::DiskCondition;
@@ -194,7 +195,8 @@ impl System for Linux {
 
         // Only the nodes of a local test cluster have a home directory of their own.
         if let Some(home) = &node.home {
-            return Ok(Box::new(crate::local::start(&directory.join(home), &arguments)?));
+            let home = directory.join(home);
+            return LinuxProcess::start(|stdin| crate::local::start(&home, &arguments, stdin));
         }
         start_self(&arguments)
     }
@@ -231,24 +233,42 @@ fn start_self(arguments: &[OsString]) -> io::Result<Box<dyn NodeProcess>> {
 
     // Give the child its own process group, so that Ctrl-C reaches it only once, through the
     // service.
-    Ok(Box::new(command.process_group(0).current_dir("/").stdin(Stdio::null()).spawn()?))
+    LinuxProcess::start(|stdin| command.process_group(0).current_dir("/").stdin(stdin).spawn())
 }
 
-impl NodeProcess for Child {
+/// A child of the service.
+struct LinuxProcess {
+    child: Child,
+    heartbeats: HeartbeatReceiver,
+}
+
+impl LinuxProcess {
+    /// Calls `spawn` with the standard input that the child must get.
+    fn start(spawn: impl FnOnce(Stdio) -> io::Result<Child>) -> io::Result<Box<dyn NodeProcess>> {
+        let (heartbeats, stdin) = HeartbeatReceiver::open()?;
+        Ok(Box::new(LinuxProcess { child: spawn(stdin)?, heartbeats }))
+    }
+}
+
+impl NodeProcess for LinuxProcess {
     fn exit(&mut self) -> Option<String> {
-        match self.try_wait() {
+        match self.child.try_wait() {
             Ok(status) => status.map(|status| status.to_string()),
             Err(cause) => Some(cause.to_string()),
         }
     }
 
+    fn take_heartbeat(&mut self) -> bool {
+        self.heartbeats.take()
+    }
+
     fn terminate(&mut self) {
         // The child has not been reaped, so no other process has its id.
-        let _ = kill_process(Pid::from_child(self), Signal::TERM);
+        let _ = kill_process(Pid::from_child(&self.child), Signal::TERM);
     }
 
     fn kill(&mut self) {
-        let _ = Child::kill(self);
+        let _ = self.child.kill();
     }
 }
 

@@ -14,17 +14,22 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The length of each thread's queue of connections that are not accepted yet.
 const BACKLOG: u32 = 1024;
+/// How often each thread shows that it is not hung.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The actor that serves S3 on a thread of its own.
 pub(super) struct ServerActor {
     pub(super) world: World,
     /// The thread's number, starting at 1.
     pub(super) number: usize,
+    /// Is notified regularly while the thread serves.
+    pub(super) heartbeat: Arc<Notify>,
 }
 
 /// The arguments that all servers of a gateway share.
@@ -48,13 +53,19 @@ impl Actor for ServerActor {
         arguments: ServerArguments,
     ) -> Result<TaskThread, ActorProcessingErr> {
         let thread = self.world.scope.thread(&format!("s3-{}", self.number))?;
-        thread.enter(|scope| start_server(&self.world.with_scope(scope.clone()), arguments))?;
+        thread.enter(|scope| {
+            start_server(&self.world.with_scope(scope.clone()), self.heartbeat.clone(), arguments)
+        })?;
         Ok(thread)
     }
 }
 
 /// Opens a listener and a cluster client, and spawns the task that serves S3 with them.
-fn start_server(world: &World, arguments: ServerArguments) -> Result<(), ActorProcessingErr> {
+fn start_server(
+    world: &World,
+    heartbeat: Arc<Notify>,
+    arguments: ServerArguments,
+) -> Result<(), ActorProcessingErr> {
     let ServerArguments { gateway, tls, settings, address, stopping } = arguments;
     let listener = listen(address).map_err(|cause| GatewayError::Listen { address, cause })?;
 
@@ -66,7 +77,17 @@ fn start_server(world: &World, arguments: ServerArguments) -> Result<(), ActorPr
     let mut stopping = stopping.subscribe();
     world.scope.spawn_transient(TaskName::S3Listener, async move {
         let stop = async { drop(stopping.wait_for(|is_stopping| *is_stopping).await) };
-        server.serve(listener, stop).await;
+        let send_heartbeats = async {
+            loop {
+                heartbeat.notify_one();
+                tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            never = send_heartbeats => never,
+            () = server.serve(listener, stop) => {}
+        }
         client.close().await;
     });
 

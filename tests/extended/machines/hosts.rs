@@ -3,7 +3,8 @@
 use dfs_tests::cluster::{Cluster, pid, signal, suspend, wait_until};
 use dfs_tests::metrics::{http_request, metrics};
 use dfs_tests::site::Site;
-use rustix::process::Signal;
+use dfs_tests::status::wait_for_check;
+use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};
@@ -409,6 +410,13 @@ fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
         let metrics = get(target["targets"][0].as_str().unwrap(), "/metrics");
         assert!(metrics.contains(&format!("role=\"{role}\",node=\"{number}\"")), "{target}");
     }
+
+    // A frozen gateway still has a process, and its port still accepts connections.
+    suspend(cluster.process("gateway-1"));
+    wait_for_check(&cluster, 1, "DFS WARNING - degraded");
+    assert_eq!(gateway(), "down");
+    kill_process(cluster.process("gateway-1"), Signal::CONT).unwrap();
+    wait_for_check(&cluster, 0, "DFS OK - healthy");
 
     // The gateway stays down, because the service does not restart a node after `cluster kill`.
     cluster.launcher(&["kill", "gateway-1"]).succeeds();

@@ -68,6 +68,7 @@ problem_kinds! {
     DrainStuck             "drain_stuck"               Degraded    Leader;
     RepairIndexIncomplete  "repair_index_incomplete"   Degraded    Leader;
     WriteDomainsLowered    "write_domains_lowered"     Degraded    Leader;
+    GatewaysDown           "gateways_down"             Degraded    Leader;
     SessionsNearlyFull     "sessions_nearly_full"      Degraded    Leader;
     CertificateExpires     "certificate_expires"       Degraded    Leader;
     KeysExpire             "keys_expire"               Degraded    Leader;
@@ -110,7 +111,6 @@ problem_kinds! {
     StorageDiskErrors      "storage_disk_errors"       Notice      Leader;
     ParityDisputed         "parity_disputed"           Notice      Leader;
     CodingHeldBack         "coding_held_back"          Notice      Leader;
-    GatewaysDown           "gateways_down"             Notice      Leader;
     GatewayOverloaded      "gateway_overloaded"        Notice      Leader;
     UpgradeNotFinalized    "upgrade_not_finalized"     Notice      Leader;
     NodeOverloaded         "node_overloaded"           Notice      Alarm;

@@ -267,6 +267,10 @@ impl NodeProcess for SimProcess {
         self.0.exit.lock().clone()
     }
 
+    fn take_heartbeat(&mut self) -> bool {
+        true
+    }
+
     fn terminate(&mut self) {
         self.0.terminated.notify_one();
     }

@@ -20,7 +20,7 @@ use dfs_machine::recovery_key::RecoveryKey;
 use dfs_machine::system::Linux;
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -283,13 +283,14 @@ impl Hosts<'_> {
             command.args(["--end-with-parent", &std::process::id().to_string()]);
         }
 
-        let service = local::spawn(&mut command, machine.root()).map_err(|cause| {
-            Failure::other(format_args!(
-                "cannot start {}: {}",
-                launcher.executable.display(),
-                plain(&cause)
-            ))
-        })?;
+        let service =
+            local::spawn(&mut command, machine.root(), Stdio::null()).map_err(|cause| {
+                Failure::other(format_args!(
+                    "cannot start {}: {}",
+                    launcher.executable.display(),
+                    plain(&cause)
+                ))
+            })?;
         launcher.services.lock().push(service);
         Ok(())
     }

@@ -19,6 +19,7 @@ fn start_one(launcher: &Launcher) -> NodeName {
     let child = dfs_machine::local::spawn(
         command.args(["-c", "exec sleep 600"]),
         &launcher.layout.node(name),
+        std::process::Stdio::null(),
     );
     launcher.services.lock().push(child.unwrap());
     name

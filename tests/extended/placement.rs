@@ -1,9 +1,52 @@
 //! Tests failure domains, and the commands that explain where replicas are.
 
-use dfs_tests::cluster::{Cluster, wait_until};
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
 use dfs_tests::fault::restart_with;
 use dfs_tests::health::copies;
 use dfs_tests::status::wait_for_output;
+use dfs_tests::upload::{CHUNK, CHUNKS, upload_with_pause};
+
+#[test]
+fn a_running_upload_follows_a_change_of_its_directorys_copies() {
+    let cluster = Cluster::shared();
+    let scratch = cluster.scratch();
+    let file = scratch.path().join("file");
+    std::fs::write(&file, bytes(CHUNKS * CHUNK, 1)).unwrap();
+    cluster.put("late-copies/first", b"content");
+
+    for count in [1, 2] {
+        let name = format!("late-copies/{count}");
+        upload_with_pause(&cluster, &file, &name, |_| {
+            let change = ["replication", "late-copies", "--copies", &count.to_string()];
+            let notes = cluster.run(&change).succeeds().stderr;
+            assert!(!notes.contains("not applied"), "{notes}");
+        })
+        .succeeds();
+
+        assert_eq!(cluster.run(&["replication", &name]).stdout, format!("{count}\n"));
+        wait_until("each chunk has the new number of replicas", || {
+            copies(&cluster, &name).iter().all(|chunk| chunk.holders.len() == count)
+        });
+    }
+}
+
+#[test]
+fn a_copy_of_a_file_with_one_replica_is_acknowledged_with_a_write_quorum() {
+    let cluster = Cluster::shared();
+    let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>()).succeeds();
+    run("mkdir one-replica");
+    run("replication one-replica --copies 1");
+    cluster.put("one-replica/f", &bytes(300_000, 2));
+
+    run("cp one-replica/f three-replicas/f");
+    let chunks = copies(&cluster, "three-replicas/f");
+    assert!(chunks.iter().all(|chunk| chunk.holders.len() >= 2));
+    assert_eq!(copies(&cluster, "one-replica/f")[0].holders.len(), 1);
+
+    // The copy has its own chunks, and still counts as equal.
+    let report = run("sync dfs:one-replica dfs:three-replicas").stderr;
+    assert!(!report.contains("copied"), "{report}");
+}
 
 /// Tests guarantees A95 and A99 (`docs/reference/guarantees.md`).
 #[test]

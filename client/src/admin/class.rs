@@ -57,9 +57,23 @@ impl Tree {
     pub async fn apply_class(
         &self,
         prefix: impl Into<NameBytes>,
+        on_progress: impl FnMut(ClassTotals),
+    ) -> Result<ClassTotals, ClientError> {
+        let prefix = prefix.into();
+        let first = self.apply_class_once(prefix.clone(), on_progress).await?;
+
+        // A listing can miss a file that is renamed meanwhile, as temporary files are.
+        let second = self.apply_class_once(prefix, |_| {}).await?;
+        Ok(ClassTotals { changed_bytes: first.changed_bytes + second.changed_bytes, ..second })
+    }
+
+    /// Applies the class to the files that one listing of `prefix` finds.
+    async fn apply_class_once(
+        &self,
+        prefix: NameBytes,
         mut on_progress: impl FnMut(ClassTotals),
     ) -> Result<ClassTotals, ClientError> {
-        let mut listing = self.list(prefix.into());
+        let mut listing = self.list(prefix);
         let mut is_listing_done = false;
         let mut request = ApplyClass::default();
         let mut totals = ClassTotals::default();

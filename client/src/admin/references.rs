@@ -2,12 +2,13 @@
 
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
+use dfs_core::format::FormatLevel;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{BlobNumber, GroupIndex};
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
-    BucketRefusal, GroupPage, KeptBlob, ListKeptBlobs, ListReferences, ListedReference,
+    BucketRefusal, FileInfo, GroupPage, KeptBlob, ListKeptBlobs, ListReferences, ListedReference,
     LocateOpenBlob, ReferenceCursor, ReferenceId, ReferenceKind, ReferenceNames,
     SetReferenceCopies,
 };
@@ -88,7 +89,7 @@ pub enum KeptCopies {
     Locked,
     /// The caller lacks the `manage` right at the reference's original path.
     Denied,
-    /// The reference is an open upload, or a deleted file that is still open.
+    /// The reference is a deleted file that is still open, or an upload at format level 4.
     InUse,
     /// The reference is in a snapshot, and the caller is not an administrator.
     InSnapshot,
@@ -220,16 +221,33 @@ impl Tree {
         expected: u8,
         on_file: impl Fn(),
     ) -> Result<AppliedReplication, ClientError> {
-        let files = stream::try_unfold(self.list(directory.prefix()), async |mut listing| {
-            Ok(listing.next().await?.map(|file| (file.name, listing)))
-        });
+        let files = || {
+            stream::try_unfold(self.list(directory.prefix()), async |mut listing| {
+                Ok(listing.next().await?.zip(Some(listing)))
+            })
+        };
 
         let totals = Mutex::new(AppliedReplication::default());
-        let inherit = async |name: FileName| {
-            let result = self.set_replication(name, None).await.map(|_| on_file());
+        let inherit = async |file: FileInfo| {
+            let result = self.set_replication(file.name, None).await.map(|_| on_file());
             totals.lock().add(ReferenceKind::File, ReplicaCount::Differs, result)
         };
-        files.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, inherit).await?;
+        files().try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, inherit).await?;
+
+        // A listing can miss a file that is renamed meanwhile, as temporary files are. So list
+        // again. The first pass has already reported the files that cannot change.
+        let inherit_missed = async |file: FileInfo| {
+            if file.replication == expected {
+                return Ok(());
+            }
+            let result = self.set_replication(file.name, None).await;
+            if result.as_ref().is_ok_and(|after| after.copies != file.replication) {
+                *totals.lock().changed.entry(ReferenceKind::File).or_default() += 1;
+            }
+            let mut ignored = AppliedReplication::default();
+            ignored.add(ReferenceKind::File, ReplicaCount::Differs, result.map(drop))
+        };
+        files().try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, inherit_missed).await?;
 
         // Change older versions and the trash last, because a file that is replaced meanwhile ends
         // up there.
@@ -263,7 +281,12 @@ impl Tree {
         totals: &Mutex<AppliedReplication>,
     ) -> Result<AppliedReplication, ClientError> {
         // Skip recently overwritten (displaced) bytes, which follow their file's replica count.
-        let mut listing = self.references(names).only(|kind| kind != ReferenceKind::Displaced);
+        // From level 5 on, an upload gets its count when it is committed.
+        let uploads_follow = self.client.leader.request_level().await? >= FormatLevel::RELEASE_0_5;
+        let mut listing = self.references(names).only(|kind| match kind {
+            ReferenceKind::Upload => !uploads_follow,
+            kind => kind != ReferenceKind::Displaced,
+        });
         let references = stream::try_unfold(&mut listing, async |listing| {
             Ok(listing.next().await?.zip(Some(listing)))
         });

@@ -435,7 +435,15 @@ impl Client {
 
         let destination = Destination::object(&self.tree, object, parent, request.attributes);
         let layout = source.skip_holes(HOLES_MAX).await.map_err(ClientError::of_source)?;
-        self.write(source, layout, StageRequest::from(&request), destination).await
+        let mut file =
+            self.write(source, layout, StageRequest::from(&request), destination).await?;
+
+        // An object's commit cannot name a replication factor.
+        if let Some(copies) = request.replication.filter(|copies| *copies != file.replication) {
+            self.tree.set_replication(FileTarget::Inode(file.inode), Some(copies)).await?;
+            file.replication = copies;
+        }
+        Ok(file)
     }
 
     /// Opens a revision for reading, as returned by [`Tree::stat`] or [`Tree::list`].

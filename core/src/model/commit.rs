@@ -123,7 +123,7 @@ pub struct NewInode {
     pub attributes: FileAttributes,
     /// The replication factor.
     ///
-    /// Defaults to the factor of the upload or the directory, raised to that of the commit's base
+    /// Defaults to the directory's factor at the time of the commit, raised to that of the base
     /// revision if necessary. A caller without the `manage` right must use the directory's factor.
     pub replication: Option<u8>,
 }

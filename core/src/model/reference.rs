@@ -107,8 +107,8 @@ impl ReferenceKind {
     /// Returns true if [`SetReferenceCopies`] can change the replication factor of this kind.
     ///
     /// Three kinds are excluded. Overwritten bytes (`Displaced`) use their file's factor. A deleted
-    /// but open file (`Held`) has no directory to inherit a factor from. An upload uses the factor
-    /// that its client chose.
+    /// but open file (`Held`) has no directory to inherit a factor from. An upload gets its factor
+    /// when it is committed.
     #[must_use]
     pub fn follows_replication(self) -> bool {
         match self {

@@ -6,14 +6,14 @@ use super::new_file::{self, NewFile, NewPlace};
 use super::{extent_map, multipart, small_file, upload};
 use crate::blob::completion;
 use crate::inode::version::ContentChange;
-use crate::inode::{bucket, description, facts, inodes, quota, unfinished, version};
+use crate::inode::{bucket, description, facts, inodes, need, quota, unfinished, version};
 use crate::record::{ExtentTotals, InodeBody, InodeRecord};
 use crate::session::claim;
 use crate::state::{BLOBS, QuotaAllowance, Transaction};
 use crate::table::MetadataError;
 use crate::tree::{class, path};
 use dfs_core::format::FormatLevel;
-use dfs_core::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX};
+use dfs_core::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, REPLICATED_GROUPS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileTarget,
@@ -87,10 +87,14 @@ fn store(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Committed, 
     };
 
     let blob_number = blob.as_ref().map(|(number, _)| *number);
+    let blob_copies = blob.as_ref().map_or(0, |(_, record)| record.copies());
     let content = match map {
         Some(map) => NewContent::of_map(tx, commit, blob, map)?,
         None => NewContent::new(tx, commit, blob)?,
     };
+    let follows_settings = tx.state.level >= FormatLevel::RELEASE_0_5;
+    let draft = if follows_settings { content.nameless_base(tx)? } else { None };
+
     let committed = match &commit.target {
         CommitTarget::Inode(id) => {
             let (id, name, record) =
@@ -129,7 +133,18 @@ fn store(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Committed, 
         CommitTarget::Part(part) => multipart::store_part(tx, &content, part),
     }?;
 
+    if draft.is_some() {
+        class::adopt(tx, committed.file.inode, draft)?;
+    }
     if let Some(number) = blob_number {
+        // The factor may have been lowered during the upload. An append can choose its own.
+        let is_chosen =
+            matches!(commit.target, CommitTarget::Path(_, NewInode { replication: Some(_), .. }));
+        if follows_settings && !is_chosen && blob_copies > committed.file.replication {
+            let mut group_budget = REPLICATED_GROUPS_MAX;
+            need::lower(tx, number, &mut group_budget)?;
+        }
+
         class::assign(tx, number, &commit.target)?;
         // Refuse a caller who has too many overwritten bytes waiting to be freed.
         quota::check_displaced(tx, committed.file.inode)?;

@@ -14,7 +14,7 @@ use crate::state::{
     VERSION_PARTS,
 };
 use crate::table::{MetadataError, StateError, StateReader};
-use crate::tree::{object, path, versioning};
+use crate::tree::{class, object, path, versioning};
 use dfs_core::limit::{
     COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN, PARTS_MAX,
 };
@@ -215,6 +215,7 @@ pub fn complete(
 
     end(tx, row_of(upload), &record)?;
     free_parts(tx, upload.id)?;
+    class::adopt(tx, committed.file.inode, None)?;
     Ok(committed.object.ok_or(Refusal::Internal)?)
 }
 

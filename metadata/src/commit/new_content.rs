@@ -8,7 +8,7 @@ use crate::inode::{extent, version};
 use crate::record::{
     BlobRecord, ExtentMap, ExtentRecord, ObjectRecord, VersionId, VersionLayout, VersionRecord,
 };
-use crate::state::{BLOBS, Transaction};
+use crate::state::{BLOBS, INODES, Transaction};
 use crate::table::MetadataError;
 use dfs_core::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX};
 use dfs_core::model::refusal::Refusal;
@@ -189,6 +189,13 @@ impl<'c> NewContent<'c> {
     pub fn base(&self, tx: &Transaction<'_>) -> Result<Option<FoundVersion>, MetadataError> {
         let Some(base) = self.commit.base else { return Ok(None) };
         Ok(Some(version::find(&tx.state, Some(tx.counters.time), base)?.ok_or(Refusal::NotFound)?))
+    }
+
+    /// Returns the base revision's file if that is nameless, like the staged draft of a mount.
+    pub fn nameless_base(&self, tx: &Transaction<'_>) -> Result<Option<InodeId>, MetadataError> {
+        let Some(base) = self.commit.base else { return Ok(None) };
+        let file = tx.get(INODES, base.inode)?;
+        Ok(file.is_some_and(|file| file.is_nameless()).then_some(base.inode))
     }
 
     /// Writes a new version from the commit's ranges, and fills the gaps from the base.

@@ -17,6 +17,7 @@ use crate::state::{INODES, Transaction};
 use crate::table::{MetadataError, StateError};
 use crate::tree::object::FoundObject;
 use crate::tree::{entries, object, path, removal, replication, versioning};
+use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     ACCESS_ACL, AttributeChange, BucketRefusal, CAPABILITY_ATTRIBUTE, CommitMode, Committed,
@@ -387,8 +388,8 @@ pub fn check_nameless(
 
 /// Chooses the replication factor of a new file.
 ///
-/// An explicit factor comes first, and then that of the upload if there is no base revision.
-/// Otherwise the result is the highest factor among the directory, the upload and the base.
+/// An explicit factor comes first. Otherwise the result is the higher factor of the directory and
+/// the base revision. The upload's factor may be outdated, so only format level 4 uses it.
 ///
 /// `is_listed` is false for a nameless file, which is not raised to its directory's factor.
 fn copies(
@@ -400,8 +401,16 @@ fn copies(
     is_listed: bool,
 ) -> Result<u8, MetadataError> {
     let inherited = || replication::inherited(&tx.state, directory);
-    let upload_copies = content.uploaded_copies();
-    let base_copies = base.map(|base| base.redundancy.copies());
+    let mut upload_copies = content.uploaded_copies();
+    let mut base_copies = base.map(|base| base.redundancy.copies());
+
+    if tx.state.level >= FormatLevel::RELEASE_0_5 && is_listed && new.replication.is_none() {
+        upload_copies = None;
+        // A nameless base is like an upload: `replication` does not reach it.
+        if content.nameless_base(tx)?.is_some() {
+            base_copies = None;
+        }
+    }
 
     if !tx.request.is_privileged && new.replication.is_none() {
         // Only a caller with the manage right may deviate from the directory's replication. Check

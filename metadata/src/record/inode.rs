@@ -159,6 +159,15 @@ impl InodeRecord {
         self.unfinished.is_some() && self.served_version().is_none()
     }
 
+    /// Returns true if no listing shows the inode: neither a directory's, nor that of the trash.
+    pub fn is_nameless(&self) -> bool {
+        match self.place {
+            InodePlace::Trash(key) => key.retention == super::Retention::Brief,
+            InodePlace::Held(_) => true,
+            InodePlace::Root | InodePlace::Linked { .. } | InodePlace::Kept(_) => false,
+        }
+    }
+
     /// Returns a file's requested redundancy, or `None` for a directory.
     pub fn redundancy(&self) -> Option<Redundancy> {
         if let InodeBody::File(_, redundancy) = self.body { Some(redundancy) } else { None }

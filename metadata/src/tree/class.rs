@@ -7,6 +7,7 @@
 //! oldest one may move it to SSDs, so that a reader's copy cannot hold the original back.
 
 use super::path::{self, NameLookup};
+use crate::blob::uses::BlobUsers;
 use crate::cluster::query;
 use crate::inode::inodes;
 use crate::inode::requester::Requester;
@@ -85,6 +86,48 @@ pub fn assign(
     Ok(())
 }
 
+/// Gives the blobs of a file that has just got its first name the class of its directory.
+///
+/// [`apply`] did not reach them while they belonged to parts or to a nameless file. Skips blobs
+/// that any other file than `draft` shares.
+pub fn adopt(
+    tx: &mut Transaction<'_>,
+    file: InodeId,
+    draft: Option<InodeId>,
+) -> Result<(), StateError> {
+    if !tx.counters.has_class_settings || tx.state.level < FormatLevel::RELEASE_0_5 {
+        return Ok(());
+    }
+
+    let record = inodes::referred(&tx.state, file)?;
+    let Some(link) = record.first_link() else { return Ok(()) };
+    let preference = inherited(&tx.state, link.directory)?;
+    let mut result = AppliedClass::default();
+    let mut groups = 0;
+
+    'blobs: for number in blobs_from(&tx.state, &record, BlobNumber(0), REPLICATED_GROUPS_MAX)? {
+        let old = BLOBS.referred(&tx.state, number)?;
+        if old.preference == preference {
+            continue;
+        }
+
+        let mut users = BlobUsers::of(number, &old);
+        while let Some(user) = users.next(&tx.state)? {
+            if user.inode != file && Some(user.inode) != draft {
+                continue 'blobs;
+            }
+        }
+
+        groups += change_blob(tx, number, old, preference, &mut result);
+        if groups >= REPLICATED_GROUPS_MAX {
+            break;
+        }
+    }
+
+    tx.counters.class_changes += u64::from(result.changed_bytes > 0);
+    Ok(())
+}
+
 /// Returns true if the census would have to recount too many groups to change a blob's class.
 fn is_oversized(record: &BlobRecord, preference: ClassPreference) -> bool {
     preference.class_for(record.length()) != record.class()
@@ -144,7 +187,7 @@ pub fn apply(
             let preference = inherited(&tx.state, link.directory)?;
             let record = inodes::referred(&tx.state, file)?;
 
-            for number in blobs_from(&tx.state, &record, result.next_blob)? {
+            for number in blobs_from(&tx.state, &record, result.next_blob, CLASS_ROWS_MAX)? {
                 if rows >= CLASS_ROWS_MAX {
                     result.next_blob = number;
                     break 'files;
@@ -190,7 +233,9 @@ pub fn find_shared<'r>(
     for path in request.files.iter().take(CLASS_FILES_MAX) {
         if let NameLookup::Found(link, EntryTarget::File(file)) = path::look(view, path)? {
             let preference = inherited(view, link.directory)?;
-            for number in blobs_from(view, &inodes::referred(view, file)?, first_blob)? {
+            for number in
+                blobs_from(view, &inodes::referred(view, file)?, first_blob, CLASS_ROWS_MAX)?
+            {
                 let record = BLOBS.referred(view, number)?;
                 if record.preference != preference {
                     let management = Management::read(view, requester, file, number, &record)?;
@@ -220,11 +265,12 @@ fn may_change(management: &Management, record: &BlobRecord, preference: ClassPre
         || (class == DiskClass::Ssd && management.has_oldest)
 }
 
-/// Returns a file's blobs from `first` on: all of them, or one more than a request can handle.
+/// Returns a file's blobs from `first` on: all of them, or one more than `limit`.
 fn blobs_from(
     view: &dyn StateReader,
     file: &InodeRecord,
     first: BlobNumber,
+    limit: u64,
 ) -> Result<Vec<BlobNumber>, StateError> {
     let Some(version) = file.version() else { return Ok(Vec::new()) };
     if let VersionLayout::Whole(blob) = version.layout {
@@ -232,7 +278,7 @@ fn blobs_from(
     }
 
     let shares = SHARES.range((version.created, first)..=(version.created, BlobNumber(u64::MAX)));
-    let keys = shares.keys(view, CLASS_ROWS_MAX as usize + 1)?;
+    let keys = shares.keys(view, limit as usize + 1)?;
     Ok(keys.into_iter().map(|(_, blob)| blob).collect())
 }
 

@@ -23,8 +23,8 @@ Examples:
   dfs-cli replication photos --inherit
 
 For a directory, the setting applies to all files under it, even files that had more copies, \
-except in subdirectories with their own setting. New uploads inherit it, and files copied into \
-the directory get at least this many copies. Moved files keep their existing setting.
+except in subdirectories with their own setting. New and running uploads inherit it, and files \
+copied into the directory get at least this many copies. Moved files keep their existing setting.
 
 Older versions, parts of multipart uploads and the trash are updated too, even if you specify a \
 single file. Files in snapshots are updated only if an administrator runs the command. A locked \

@@ -2,6 +2,8 @@
 
 use super::*;
 use dfs_core::limit::{FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN};
+use dfs_core::model::SetClass;
+use dfs_core::placement::class::{ClassPreference, DiskClass};
 use dfs_core::types::range::FileSpan;
 
 impl Bucket {
@@ -48,6 +50,24 @@ impl Bucket {
         ];
         assert_eq!(tables.map(|table| self.machine.row_count(table)), [0; 5]);
     }
+}
+
+#[test]
+fn an_object_gets_the_settings_that_its_directory_has_at_the_completion() {
+    let mut bucket = Bucket::versioned();
+    let upload = bucket.start("a");
+    bucket.part(&upload, 1, 10).unwrap();
+
+    bucket.machine.as_admin(|machine| {
+        crate::tests::class::join_with(machine, 2, "", DiskClass::Hdd);
+        let class = Some(ClassPreference::Hdd);
+        machine.once(SetClass { target: by_name("pics"), class }).unwrap();
+        machine.once(SetReplication { target: by_name("pics"), copies: Some(2) }).unwrap();
+    });
+    bucket.complete(&upload, &[1]).unwrap();
+
+    let (_, blob) = BLOBS.range(..).rows(&bucket.machine.state, 1).unwrap().remove(0);
+    assert_eq!((blob.copies(), blob.class()), (2, DiskClass::Hdd));
 }
 
 #[test]

@@ -115,7 +115,7 @@ pub struct Entry {
 pub struct Opened {
     /// The handle for later requests.
     pub handle: HandleNumber,
-    /// True if writes must bypass the kernel's cache.
+    /// True if reads and writes must bypass the kernel's cache.
     pub is_direct: bool,
     /// False if the kernel must drop its cached pages of the file.
     pub keeps_cache: bool,
@@ -252,6 +252,9 @@ pub struct SpaceUse {
 /// The mount expects the kernel to refresh expired attributes before a cached read, and to drop a
 /// file's pages if its size or mtime has changed.
 pub trait KernelCache: Send + Sync {
+    /// Returns true if a handle that bypasses the cache still allows shared mappings.
+    fn can_map_direct_files(&self) -> bool;
+
     /// Drops the cached attributes of an inode.
     fn drop_attributes(&self, inode: InodeNumber);
 

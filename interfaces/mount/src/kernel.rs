@@ -63,6 +63,10 @@ impl Kernel {
         self.cache.get_or_init(|| cache);
     }
 
+    fn can_map_direct_files(&self) -> bool {
+        self.cache.get().is_some_and(|cache| cache.can_map_direct_files())
+    }
+
     /// Sets the process tree that is used to find inherited locks. Later calls do nothing.
     pub fn connect_processes(&self, processes: Arc<dyn ProcessTree>) {
         self.processes.get_or_init(|| processes);
@@ -128,7 +132,7 @@ impl Kernel {
         // single-threaded programs, such as the shells that pass on locks.
         file.opener = if caller.process == 0 { caller.thread } else { caller.process };
 
-        if !file.is_direct {
+        if file.can_use_pages() {
             self.mark_unverified(file.inode.id);
         }
 
@@ -198,7 +202,7 @@ impl Kernel {
     pub fn take_unverified(&self) -> BTreeSet<InodeId> {
         let ids = self.unverified_files.lock().take(self.context.leases.valid_epoch());
         ids.unwrap_or_else(|| {
-            let handles = self.open_files().into_iter().filter(|file| !file.is_direct);
+            let handles = self.open_files().into_iter().filter(|file| file.can_use_pages());
             handles.map(|file| file.inode.id).collect()
         })
     }

@@ -68,12 +68,8 @@ impl Reading {
         // In a versioned bucket, a truncating `open` starts a new version (a draft), and gets the
         // inode's write lock here.
         let draft_lock = self.writing.prepare_draft(inode, flags, is_locked).await?;
-        let file = OpenFile::new(
-            inode,
-            flags,
-            self.writing.deferred.subqueue_of(caller),
-            self.context.client.history(),
-        );
+        let file =
+            OpenFile::new(inode, flags, self.writing.deferred.subqueue_of(caller), &self.kernel);
         self.names.check_user(inode, caller.user)?;
         self.names.record_opener(inode, caller, flags);
 

@@ -84,6 +84,13 @@ pub fn two_mounts_that_append_lose_nothing() {
 }
 
 #[test]
+fn a_descriptor_that_appends_and_reads_keeps_appends_whole_and_mappings_current() {
+    needs!("python3");
+    let first = Mounted::shared();
+    first.run_python(&first.mount_again(&[]), "extended/mount/sharing/readable_appends.py");
+}
+
+#[test]
 fn a_new_file_is_uploaded_while_it_is_written_and_memory_is_bounded() {
     needs!();
     let mount = Mounted::new(Cluster::start(1, 1), &["--buffer-size", "64MiB"]);

@@ -28,6 +28,12 @@ impl FileSystem {
     ) -> Result<Bytes, Errno> {
         let file = self.volume.kernel.file(handle)?;
         self.volume.reading.handle_flags(&file.inode, flags).await;
+
+        // The kernel does not ask for the attributes before it reads through a direct handle.
+        if file.is_direct {
+            Box::pin(self.volume.reading.update_attributes(&file.inode)).await?;
+            self.volume.locks.check_reader(&file, handle).await?;
+        }
         self.volume.locks.read(&file, handle, span).await
     }
 
@@ -93,7 +99,9 @@ impl FileSystem {
             self.volume.locks.session_through(self.caller.process, handle, &file)?,
         );
         self.volume.writing.losses.admit_change(file.subqueue)?;
-        self.volume.writing.extend(&file, size, author).await
+        self.volume.writing.extend(&file, size, author).await?;
+        file.inode.state.lock().handle_kernel_size(size);
+        Ok(())
     }
 
     /// Fails if a range of a file could not be written through `handle`. Reserves nothing.

@@ -28,6 +28,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The most background requests, such as read-ahead, that the kernel may have in flight.
 const BACKGROUND_REQUESTS_MAX: u16 = 64;
@@ -95,10 +96,13 @@ impl Filesystem for KernelRequests {
             | InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_CACHE_SYMLINKS
             | InitFlags::FUSE_EXPORT_SUPPORT
+            | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP
             | InitFlags::FUSE_DONT_MASK;
 
         let flags = required_flags | (optional_flags & config.capabilities());
         config.add_capabilities(flags).map_err(|_| io::ErrorKind::Unsupported)?;
+        let can_map_direct_files = flags.contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP);
+        self.startup.can_map_direct_files.store(can_map_direct_files, Ordering::Relaxed);
 
         // With this flag, the parts of a large direct write arrive at once and in any order. One
         // part could then fail while later ones are stored.

@@ -74,8 +74,11 @@ impl Mount {
         poller.connect(session.as_fd().try_clone_to_owned().map_err(MountError::Kernel)?);
         let unmounter = session.unmount_callable();
 
-        let cache =
-            Arc::new(FuseCache { notifier: session.notifier(), is_served: AtomicBool::new(true) });
+        let cache = Arc::new(FuseCache {
+            notifier: session.notifier(),
+            is_served: AtomicBool::new(true),
+            can_map_direct_files: startup.can_map_direct_files.load(Ordering::Relaxed),
+        });
         let mount_point = MountPoint::find(&path);
         if let Some(mount_point) = &mount_point {
             mount_point::raise_read_ahead(mount_point);
@@ -248,6 +251,7 @@ struct FuseCache {
     notifier: Notifier,
     /// False once the request loop has exited. An invalidation could then hang for ever.
     is_served: AtomicBool,
+    can_map_direct_files: bool,
 }
 
 impl FuseCache {
@@ -263,6 +267,10 @@ impl FuseCache {
 }
 
 impl KernelCache for FuseCache {
+    fn can_map_direct_files(&self) -> bool {
+        self.can_map_direct_files
+    }
+
     fn drop_attributes(&self, inode: InodeNumber) {
         // A negative offset keeps the cached pages.
         self.invalidate(inode, -1, 0);

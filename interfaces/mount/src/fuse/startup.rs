@@ -10,6 +10,7 @@ use dfs_client::{Client, ErrorKind};
 use dfs_transport::world::Worker;
 use rustix::io::Errno;
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -19,6 +20,8 @@ pub struct Startup {
     pub settings: MountSettings,
     /// Reads the command lines of callers.
     pub worker: Worker,
+    /// True once the kernel has offered `FUSE_DIRECT_IO_ALLOW_MMAP`, as Linux 6.6 and later do.
+    pub can_map_direct_files: AtomicBool,
     files: OnceLock<FileSystem>,
     /// The error for requests, if the cluster refused the last attempt. Each attempt sends a value.
     refusal: watch::Sender<Option<Errno>>,
@@ -27,7 +30,8 @@ pub struct Startup {
 impl Startup {
     pub fn new(client: Client, settings: MountSettings, worker: Worker) -> Startup {
         let refusal = watch::Sender::new(None);
-        Startup { client, settings, worker, files: OnceLock::new(), refusal }
+        let can_map_direct_files = false.into();
+        Startup { client, settings, worker, can_map_direct_files, files: OnceLock::new(), refusal }
     }
 
     /// Returns the file system, or `None` before the first contact.

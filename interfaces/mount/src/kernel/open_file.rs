@@ -1,5 +1,6 @@
 //! The state of one file handle.
 
+use super::Kernel;
 use crate::inode::Inode;
 use crate::limit::{CACHE_TIME, REQUEST_BYTES_MAX};
 use crate::state::{InodeState, WriterId};
@@ -23,7 +24,7 @@ pub struct OpenFile {
     pub writer: WriterId,
     /// True if the handle allows a writable, shared mapping.
     pub can_map: bool,
-    /// True if writes bypass the kernel's cache.
+    /// True if reads and writes bypass the kernel's cache. Mappings and `sendfile` still use it.
     ///
     /// That saves a memory copy, and keeps the kernel from splitting an append at a page boundary.
     pub is_direct: bool,
@@ -47,26 +48,29 @@ pub struct OpenFile {
 
 impl OpenFile {
     /// Creates a handle with these flags of open(2).
-    pub fn new(
-        inode: &Arc<Inode>,
-        flags: i32,
-        subqueue: SubqueueId,
-        history: Option<History>,
-    ) -> OpenFile {
+    pub fn new(inode: &Arc<Inode>, flags: i32, subqueue: SubqueueId, kernel: &Kernel) -> OpenFile {
+        let history = kernel.context.client.history();
         let mut state = inode.state.lock();
         let is_writer = flags & O_ACCMODE != O_RDONLY || flags & (O_CREAT | O_TRUNC) != 0;
 
-        // Bypass the page cache for a write-only handle that starts at the end of the file. That
-        // saves a copy, and keeps the kernel from splitting appends.
-        let starts_at_end = flags & (O_APPEND | O_TRUNC) != 0 || state.size() == 0;
-        let is_direct = flags & O_ACCMODE == O_WRONLY && starts_at_end;
+        // Bypass the page cache for appends, unless this kernel would then refuse mappings. Do so
+        // for any write-only handle that starts at the end of the file, which saves a copy.
+        let is_direct = match flags & O_ACCMODE {
+            O_WRONLY => flags & (O_APPEND | O_TRUNC) != 0 || state.size() == 0,
+            O_RDWR => flags & O_APPEND != 0 && kernel.can_map_direct_files(),
+            _ => false,
+        };
+        let can_map = flags & O_ACCMODE == O_RDWR;
         state.handle_opened(is_writer);
+        if is_direct && can_map {
+            state.add_unchecked_reader();
+        }
 
         OpenFile {
             inode: Arc::clone(inode),
             is_writer,
             writer: state.edit().add_writer(),
-            can_map: flags & O_ACCMODE == O_RDWR,
+            can_map,
             is_direct,
             is_mapped: false.into(),
             has_loss_under_lock: false.into(),
@@ -77,6 +81,11 @@ impl OpenFile {
             has_lost_revision: false.into(),
             read_ahead: Default::default(),
         }
+    }
+
+    /// Returns true if a program can use the kernel's cached pages through this handle.
+    pub fn can_use_pages(&self) -> bool {
+        !self.is_direct || self.can_map
     }
 
     /// Fails if changes to the file were lost while this handle was open.

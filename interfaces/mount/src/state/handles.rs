@@ -10,6 +10,8 @@ pub struct HandleCounts {
     writers: u32,
     /// True from the first use of `O_DIRECT` until the last handle is released.
     has_direct_reader: bool,
+    /// True from the first direct handle that can read until the last handle is released.
+    has_unchecked_reader: bool,
     /// While the file is open: a size that the kernel has for sure, in bytes.
     kernel_size: u64,
     /// Present from the loss of a lock until a grant finds it closed, or the file is closed.
@@ -47,6 +49,13 @@ impl HandleCounts {
         self.has_direct_reader
     }
 
+    /// Returns true if the kernel may read through a handle without asking for the attributes.
+    ///
+    /// An asynchronous read then ends at the kernel's size, so the mount must raise that by itself.
+    pub fn has_unchecked_reader(&self) -> bool {
+        self.has_unchecked_reader
+    }
+
     /// Returns true if each read must ask for the attributes, so that it can be refused.
     pub(super) fn has_lost_lock(&self) -> bool {
         self.lost_lock.is_some()
@@ -82,6 +91,7 @@ impl InodeState {
         self.end_unused_draft(now);
         if !self.handles.is_open() {
             self.handles.has_direct_reader = false;
+            self.handles.has_unchecked_reader = false;
             self.forget_lost_lock();
         }
     }
@@ -105,7 +115,9 @@ impl InodeState {
     /// fill the old last page, because Linux raises the size before it drops that page
     /// (`fuse_change_attributes` in `fs/fuse/inode.c`).
     pub fn outgrown_kernel_size(&mut self, size: u64) -> Option<u64> {
-        let has_readers = self.handles.has_direct_reader || self.kernel.has_read_shared_file();
+        let has_readers = self.handles.has_direct_reader
+            || self.handles.has_unchecked_reader
+            || self.kernel.has_read_shared_file();
         if self.handles.is_open() && has_readers && self.handles.kernel_size < size {
             return Some(self.handles.kernel_size);
         }
@@ -117,6 +129,21 @@ impl InodeState {
     /// Records that a handle reads with `O_DIRECT`. Returns true if it is the first.
     pub fn add_direct_reader(&mut self) -> bool {
         !std::mem::replace(&mut self.handles.has_direct_reader, true)
+    }
+
+    /// Records a handle that can read, and bypasses the kernel's cache and its checks.
+    pub fn add_unchecked_reader(&mut self) {
+        self.handles.has_unchecked_reader = true;
+    }
+
+    /// Returns true if programs may rely on the kernel's pages or size without any request.
+    pub fn is_read_unchecked(&self) -> bool {
+        self.kernel.has_read() || self.handles.has_unchecked_reader
+    }
+
+    /// Records that the kernel sets its cached size, because a program has truncated the file.
+    pub fn handle_kernel_truncation(&mut self, size: u64) {
+        self.handles.kernel_size = size;
     }
 
     /// Records that the kernel has raised its cached size to at least `size`.

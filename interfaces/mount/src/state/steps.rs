@@ -29,6 +29,8 @@ pub struct WriteCall {
     pub length: u64,
     pub position: WritePosition,
     pub admission: Admission,
+    /// True if the bytes did not pass through the kernel's cache.
+    pub is_direct: bool,
     /// True after [`WriteStep::WaitForQueue`].
     pub has_waited: bool,
 }
@@ -233,7 +235,14 @@ mod tests {
 
     const fn write_at(offset: u64) -> WriteCall {
         let position = WritePosition::Offset;
-        WriteCall { offset, length: 1, position, admission: Admission::IfSpace, has_waited: false }
+        WriteCall {
+            offset,
+            length: 1,
+            position,
+            admission: Admission::IfSpace,
+            is_direct: false,
+            has_waited: false,
+        }
     }
 
     /// Adds a write from the start of the file up to `end`.

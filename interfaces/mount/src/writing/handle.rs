@@ -7,8 +7,8 @@ use crate::inode::Inode;
 use crate::interface::{CloseKind, HandleNumber};
 use crate::kernel::OpenFile;
 use crate::state::{DraftOrigin, InodeState, Lifecycle, NewFile, OnFailure, SpaceEstimate};
-use dfs_client::{Right, SubqueueId};
-use dfs_core::wire::metadata::{FileAttributes, FileType, posix_mode};
+use dfs_client::{FileTarget, Right, SubqueueId};
+use dfs_core::wire::metadata::{BucketName, BucketRefusal, FileAttributes, FileType, posix_mode};
 use libc::{O_CREAT, O_EXCL};
 use rustix::io::Errno;
 use std::ffi::OsStr;
@@ -111,7 +111,7 @@ impl Writing {
         subqueue: SubqueueId,
         space: Option<SpaceEstimate>,
     ) -> OpenFile {
-        let file = OpenFile::new(inode, flags, subqueue, self.context.client.history());
+        let file = OpenFile::new(inode, flags, subqueue, &self.kernel);
         inode.state.lock().set_subqueue(subqueue);
         if let Some(estimate) = space {
             inode.adopt_estimate(estimate);
@@ -192,7 +192,45 @@ impl Writing {
         let durability = self.deferred.close_durability();
         let outcome = self.store_open(file, StoreCause::Close(kind), durability).await;
         file.inode.state.lock().set_created_at(None);
-        outcome
+        outcome?;
+
+        if is_producing && kind == CloseKind::Killed {
+            Box::pin(self.finish_outside_buckets(&file.inode)).await?;
+        }
+        Ok(())
+    }
+
+    /// Finishes the file of a killed program, unless it may be in a bucket.
+    ///
+    /// Signals end many ordinary writers, such as `tee` before `head`. Their files would otherwise
+    /// be no objects when their directory later moves into a bucket.
+    async fn finish_outside_buckets(&self, inode: &Arc<Inode>) -> Result<(), Errno> {
+        let can_finish = inode.state.lock().plan().can_finish_abandoned();
+        if !can_finish || !self.is_outside_buckets(inode).await {
+            return Ok(());
+        }
+
+        let lock = self.losses.lock_inode(inode).await;
+        if inode.state.lock().edit().finish_abandoned() {
+            drop(self.write_back.store_with(inode, lock, self.deferred.close_durability()).await?);
+        }
+        Ok(())
+    }
+
+    /// Returns true if the cluster confirms that a file is in no bucket.
+    async fn is_outside_buckets(&self, inode: &Inode) -> bool {
+        let id = inode.cluster_id();
+        if self.context.wait_for_queued(id).await.is_err() {
+            return false;
+        }
+
+        let client = &self.context.client;
+        let Ok(file) = client.tree().stat(FileTarget::Inode(id)).await else { return false };
+        let top = file.name.components().next().and_then(|top| str::from_utf8(top).ok());
+        let Some(bucket) = top.and_then(|top| top.parse::<BucketName>().ok()) else { return true };
+
+        let outcome = client.buckets().find(&bucket).await;
+        outcome.is_err_and(|error| error.bucket_refusal() == Some(&BucketRefusal::NoSuchBucket))
     }
 
     /// Drops an unpublished version whose program was killed, because it may lack its end.

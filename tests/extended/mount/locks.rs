@@ -36,6 +36,13 @@ pub fn a_counter_is_exact_under_a_lock_file_and_under_flock() {
 }
 
 #[test]
+fn the_next_holder_of_a_lock_file_sees_all_writes_whoever_releases_it() {
+    needs!("python3");
+    let first = Mounted::shared();
+    first.run_python(&first.mount_again(&[]), "extended/mount/locks/unrelated_release.py");
+}
+
+#[test]
 pub fn two_sqlite_writers_keep_every_row() {
     needs!("sqlite3");
     let first = Mounted::shared();

@@ -7,7 +7,7 @@ use crate::error::WriteBackError;
 use crate::job::JobFlag;
 use crate::limit::{
     FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, LATE_CHANGE_AGE, STORE_BACKOFF, STORE_DELAY,
-    STORE_POSTPONEMENT,
+    STORE_POSTPONEMENT, WRITE_PAUSE_MAX,
 };
 use dfs_client::{CommitTries, StagedUpload};
 use dfs_core::types::time::FileTime;
@@ -89,6 +89,8 @@ pub struct WriteBackState {
     stream_end: Option<u64>,
     /// True if the last write-back stored writes that had waited long enough to be touched.
     pub(super) was_late: bool,
+    /// Until when new writes wait for removals to get ahead.
+    paused_until: Option<Instant>,
 }
 
 impl WriteBackState {
@@ -227,6 +229,14 @@ impl CommitTracker<'_> {
         true
     }
 
+    /// Pauses the file's writes for as long as a removal has waited for them, since `start`.
+    ///
+    /// The next removals then find nothing to store. So `rm -r` spends at most about half of its
+    /// time on a busy writer, instead of waiting for it at every name.
+    pub fn pause_writes(&mut self, start: Instant, now: Instant) {
+        self.write_back.paused_until = Some(now + (now - start).min(WRITE_PAUSE_MAX));
+    }
+
     /// Sets what happens to the pending changes if the next write-back, which a call awaits, fails.
     pub fn set_failure_policy(&mut self, on_failure: OnFailure) {
         self.pending.store.on_failure = on_failure;
@@ -239,6 +249,11 @@ impl CommitTracker<'_> {
 }
 
 impl CommitPlanner<'_> {
+    /// Returns when the file accepts writes again, if they are paused.
+    pub fn pause_end(&self, now: Instant) -> Option<Instant> {
+        self.write_back.paused_until.filter(|end| now < *end)
+    }
+
     /// Returns true if a background write-back is running, or a failed one must still be resumed.
     pub fn is_storing(&self) -> bool {
         self.write_back.job.is_set() || self.pending.has_unfinished_commit()

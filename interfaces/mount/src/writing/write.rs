@@ -48,7 +48,7 @@ impl Writing {
             self.check_write(inode, length).await?;
         }
 
-        let mut lock = self.losses.lock_inode(inode).await;
+        let mut lock = self.lock_after_pause(inode).await;
         file.check()?;
         if can_refuse {
             self.losses.admit_change(file.subqueue)?;
@@ -73,6 +73,7 @@ impl Writing {
             length,
             position: if is_append { WritePosition::End } else { WritePosition::Offset },
             admission: if can_refuse { Admission::IfSpace } else { Admission::Always },
+            is_direct: file.is_direct && origin != WriteOrigin::Mapping,
             has_waited: false,
         };
         let placement = loop {
@@ -140,7 +141,7 @@ impl Writing {
             kernel_offset: call.offset,
             base,
             is_append: call.position == WritePosition::End,
-            is_direct: file.is_direct,
+            is_direct: call.is_direct,
             author,
         };
         {

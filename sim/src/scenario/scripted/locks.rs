@@ -435,6 +435,8 @@ async fn new_file_replaced(stage: &Stage<'_>) {
 }
 
 /// Each way to release a lock file stores the holder's writes to descriptor 1, which stays open.
+///
+/// An unrelated process releases it.
 async fn lock_file_hands_over(stage: &Stage<'_>) {
     let [mut holder, mut rival] = open_twice(stage).await;
     let create = || vec![Open(2, "lock".into(), Access::EXCLUSIVE), Close(2)];
@@ -453,7 +455,8 @@ async fn lock_file_hands_over(stage: &Stage<'_>) {
     ] {
         stage.execute(&mut holder, lock).await;
         stage.expect_text(&mut holder, Read(1, 0..100), old_text).await;
-        stage.execute(&mut holder, [Write(1, 0, text.into()), unlock]).await;
+        stage.execute(&mut holder, [Write(1, 0, text.into())]).await;
+        stage.execute(&mut holder.spawn(), [unlock]).await;
 
         old_text = text;
         std::mem::swap(&mut holder, &mut rival);

@@ -149,3 +149,16 @@ fn the_change_of_a_call_that_fails_is_never_retried() {
     append(&mut state, 100);
     assert_eq!([Errno::DQUOT, Errno::IO].map(|error| state.pending.can_undo(error)), [true, false]);
 }
+
+#[test]
+fn writes_pause_for_as_long_as_a_removal_has_waited_but_only_briefly() {
+    for (wait, pause) in [(SECOND / 10, SECOND / 10), (60 * SECOND, WRITE_PAUSE_MAX)] {
+        let (mut state, start) = stored_file();
+        let now = start + wait;
+        assert_eq!(state.plan().pause_end(now), None);
+
+        state.commits().pause_writes(start, now);
+        assert_eq!(state.plan().pause_end(now), Some(now + pause));
+        assert_eq!(state.plan().pause_end(now + pause), None);
+    }
+}

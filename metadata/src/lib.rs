@@ -160,10 +160,11 @@ pub use query::lock::{
 };
 pub use query::lost_files::find_lost_files;
 pub use query::object::{list_multiparts, list_objects, list_parts, list_versions, open_object};
+pub use query::outer_links::list_outer_links;
 pub use query::past::{list_in_snapshot, open_in_snapshot};
 pub use query::upload::{
     allocation_state, check_upload, creation_state, locate_upload, needs_other_copies,
-    preparation_state, resumption_state,
+    preparation_state, resumption_state, shares_too_few_copies,
 };
 pub use query::usage::{check_usage, list_quotas, list_usage, show_usage, write_limits};
 pub use read_lease::candidate::{

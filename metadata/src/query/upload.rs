@@ -6,7 +6,10 @@ use crate::commit::checked::CheckedCommit;
 use crate::commit::resume::{self, OpenGroup, TakeOverUpload};
 use crate::commit::upload::{self, CreatedUpload};
 use crate::commit::{admission, small_file};
+use crate::inode::{inodes, version};
 use crate::table::MetadataError;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::settings::write_quorum;
 use dfs_core::wire::metadata::{
     AllocateGroup, CheckUpload, CreateBlob, FoundUpload, LocateUpload, PrepareBlob,
 };
@@ -68,6 +71,35 @@ pub fn needs_other_copies(
         Ok(needed_copies) => Ok(needed_copies != prepared_copies),
         Err(MetadataError::Refused(_)) => Ok(false),
         Err(error) => Err(error),
+    }
+}
+
+/// Returns true if a copy would share data that has fewer replicas than a write to its target needs.
+///
+/// Returns false if the commit would be refused anyway.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn shares_too_few_copies(
+    access: &Access<'_>,
+    commit: &CheckedCommit,
+) -> Result<bool, MetadataError> {
+    let view = access.view;
+    let check = || {
+        let base = commit.base.ok_or(Refusal::NotFound)?;
+        let source = version::find(view, None, base)?.ok_or(Refusal::NotFound)?;
+        let needed_copies = write_quorum(small_file::copies_of_target(view, commit)?);
+        if write_quorum(source.redundancy.copies()) >= needed_copies {
+            return Ok(false);
+        }
+
+        // A nameless base is the writer's own upload, such as the draft of a version.
+        access.may_commit(commit)?;
+        Ok(!inodes::usable(view, None, base.inode)?.is_some_and(|file| file.is_nameless()))
+    };
+    match check() {
+        Err(MetadataError::Refused(_)) => Ok(false),
+        outcome => outcome,
     }
 }
 

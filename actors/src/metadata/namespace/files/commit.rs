@@ -12,7 +12,9 @@ use dfs_core::wire::metadata::{
     Commit, CommitTarget, Committed, Expect, FindLostFiles, FinishedUpload, GroupReport, Once,
     RequestKey, UploadedBytes,
 };
-use dfs_metadata::{self as meta, Caller, CheckedCommit, CheckedUpload, PlaceGroup};
+use dfs_metadata::{
+    self as meta, Caller, CheckedCommit, CheckedUpload, MetadataError, PlaceGroup, StateReader,
+};
 use tokio::time::Instant;
 
 /// A commit whose proofs are checked.
@@ -40,6 +42,12 @@ fn shared_source(commit: &Commit, client: &Caller) -> Option<Revision> {
     is_copy.then_some(source)
 }
 
+/// Returns true if a commit shares the data of another file, and uploads none.
+fn is_copy(commit: &CheckedCommit) -> bool {
+    let is_other = |base: Revision| commit.target != CommitTarget::Inode(base.inode);
+    commit.upload.is_none() && commit.base.is_some_and(is_other)
+}
+
 impl FileServer<'_> {
     /// Commits uploaded data to a file in a single log entry.
     pub(crate) async fn commit(
@@ -56,6 +64,9 @@ impl FileServer<'_> {
         let ProvenCommit { commit, spare } = self.check_upload(request, client).await?;
         if self.first_unsuitable_spare(vec![spare], client).await?.is_some() {
             return Err(Refusal::PreparedForOtherTarget);
+        }
+        if is_copy(&commit) {
+            Box::pin(self.check_shared_copies(key.of(commit.clone()), client)).await?;
         }
 
         let upload = commit.upload.clone();
@@ -93,6 +104,31 @@ impl FileServer<'_> {
 
         let was_executed = self.raft.look_up(move |view| meta::was_executed(view, key)).await?;
         was_executed.ok_or(Refusal::TooLarge)
+    }
+
+    /// Refuses to share data that has fewer replicas than a write to the target is stored on.
+    ///
+    /// The client then transfers the bytes, so that the copy is durable when it is acknowledged.
+    async fn check_shared_copies(
+        &self,
+        commit: Once<CheckedCommit>,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
+        let caller = client.clone();
+        let has_too_few = move |view: &dyn StateReader| {
+            let access = meta::Access::of(view, &caller)?;
+            Ok::<_, MetadataError>(
+                meta::shares_too_few_copies(&access, &commit.request)?
+                    && !meta::was_executed(view, commit.key)?,
+            )
+        };
+        if self.raft.look_up_local(has_too_few.clone()).await != Ok(true) {
+            return Ok(());
+        }
+
+        // Confirm with a linearizable read, because a new leader's local state may be stale.
+        let raft = self.raft.clone().ignoring_delegations();
+        (!raft.look_up(has_too_few).await?).ok_or(Refusal::TooLarge)
     }
 
     /// Checks that storage nodes have confirmed the replicas of a commit's upload.

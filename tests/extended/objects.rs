@@ -1,7 +1,7 @@
 //! Tests commands on unfinished files and on hard links, which S3 and backups could misread.
 
 use dfs_client::{Client, ClientError, FileChange, FileName, StagedUpload};
-use dfs_core::model::IfExists;
+use dfs_core::model::{AttributeChange, ExtendedChange, FileTarget, IfExists};
 use dfs_core::wire::metadata::{Commit, CommitTarget, Expect};
 use dfs_tests::cluster::{Cluster, add_user};
 
@@ -58,6 +58,61 @@ async fn no_command_takes_an_unfinished_file_for_an_object() {
 }
 
 #[tokio::test]
+async fn a_sync_of_other_s3_metadata_makes_a_new_file() {
+    let cluster = Cluster::shared();
+    let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>()).succeeds();
+    cluster.put("other-metadata/from/k", b"content");
+    let client = Client::connect(cluster.path()).await.unwrap();
+
+    let mut inodes = Vec::new();
+    for value in [b"1", b"2"] {
+        let change =
+            ExtendedChange { name: "user.s3.meta.iv".to_owned(), value: Some(value.to_vec()) };
+        let source = FileTarget::from(name("other-metadata/from/k"));
+        client
+            .tree()
+            .set_attributes(source, AttributeChange::default(), Some(change))
+            .await
+            .unwrap();
+
+        run("sync dfs:other-metadata/from dfs:other-metadata/to");
+        let copy = client.tree().stat(name("other-metadata/to/k")).await.unwrap();
+        assert_eq!(copy.extended.0["user.s3.meta.iv"], value);
+        inodes.push(copy.inode);
+    }
+    assert_ne!(inodes[0], inodes[1]);
+}
+
+#[tokio::test]
+async fn an_unfinished_file_is_named_by_adopt_and_is_never_up_to_date() {
+    let cluster = Cluster::shared();
+    let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>());
+    let client = Client::connect(cluster.path()).await.unwrap();
+    let stat = async || client.tree().stat(name("left-empty/k")).await.unwrap();
+    let truncate = async || {
+        let mut truncation = Truncation(CommitTarget::Inode(stat().await.inode));
+        client.writer().write(&mut truncation).await.unwrap();
+    };
+
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("k"), b"").unwrap();
+    let source = directory.path().display();
+    run(&format!("sync {source} dfs:left-empty")).succeeds();
+
+    truncate().await;
+    add_user(&cluster, "empty-adopter");
+    let report = run("s3 bucket adopt left-empty --owner empty-adopter").succeeds().stderr;
+    assert!(report.contains("left-empty/k is unfinished"), "{report}");
+    run(&format!("put {source}/k s3://left-empty/k")).fails(4, "already exists");
+
+    for command in ["put --overwrite SOURCE/k s3://left-empty/k", "sync SOURCE s3://left-empty"] {
+        truncate().await;
+        run(&command.replace("SOURCE", &source.to_string())).succeeds();
+        assert!(!*stat().await.is_unfinished, "{command}");
+    }
+}
+
+#[tokio::test]
 async fn adopt_and_diff_consider_every_name_of_a_file() {
     let cluster = Cluster::shared();
     let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>());
@@ -90,22 +145,37 @@ async fn adopt_and_diff_consider_every_name_of_a_file() {
 }
 
 #[tokio::test]
-async fn quota_and_grants_warn_of_an_earlier_hard_link_outside() {
+async fn du_quota_and_grants_consider_a_hard_link_in_another_directory() {
     let cluster = Cluster::shared();
-    let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>()).succeeds().stderr;
-    cluster.put("early-link/f", b"1");
+    let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>());
+    cluster.put("early-link/old/f", &[1; 1000]);
+    run("mkdir early-link/new early-link/new/d").succeeds();
 
     let client = Client::connect(cluster.path()).await.unwrap();
-    let inode = client.tree().stat(name("early-link/f")).await.unwrap().inode;
-    client.tree().link(inode, name("early-link-outside"), IfExists::Replace).await.unwrap();
-
-    let report = run("quota early-link --bytes 1MiB");
-    assert!(report.contains("outside early-link; the first is early-link/f"), "{report}");
-    let report = run("grants early-link/f");
-    assert!(report.contains("2 hard links") && !report.contains("no grant applies"), "{report}");
-
-    run("rm early-link-outside");
-    for command in ["quota early-link --bytes 2MiB", "grants early-link/f"] {
-        assert!(!run(command).contains("hard links"), "{command}");
+    let inode = client.tree().stat(name("early-link/old/f")).await.unwrap().inode;
+    for link in ["early-link/new/d/f", "early-link/new/g"] {
+        client.tree().link(inode, name(link), IfExists::Replace).await.unwrap();
     }
+
+    // As in du(1), the file counts once in each operand.
+    for (operand, lines) in [("early-link", 1), ("early-link/old", 1), ("early-link/new -d 1", 2)] {
+        let report = run(&format!("du {operand} --json")).succeeds().stdout;
+        assert_eq!(report.matches(r#""size_bytes":1000,"#).count(), lines, "{report}");
+    }
+
+    run("quota early-link/new --bytes 1MiB").fails(6, "early-link/new/d/f");
+    run("quota early-link/old --bytes 1MiB").fails(6, "early-link/old/f");
+    run("users add early-owner --home early-link/new --quota 1MiB --no-file")
+        .fails(6, "early-link/new/d/f");
+    run("quota early-link/new --files 9").succeeds();
+    run("quota early-link --bytes 1MiB").succeeds();
+
+    run("grant early-link/old --user early-reader --allow read").succeeds();
+    let report = run("grants early-link/new/g").succeeds().stdout;
+    assert!(report.contains("early-reader"), "{report}");
+    let report = run("grants early-link/new").succeeds().stderr;
+    assert!(report.contains("early-reader") && report.contains("new/d/f"), "{report}");
+
+    run("rm early-link/old/f").succeeds();
+    run("quota early-link/new --bytes 1MiB").succeeds();
 }

@@ -188,6 +188,7 @@ impl<'a> FileUpdates<'a> {
 
         let attributes = source.entry_attributes();
         let is_similar = copy.size == source.size
+            && !*copy.is_unfinished
             && copy.attributes.file_type == source.attributes.file_type
             && copy.attributes.modified == source.attributes.modified;
         let is_blocked_by_links = !may_complete(&copy, &attributes, &self.preservation);
@@ -584,6 +585,7 @@ impl<'a> FileUpdates<'a> {
         if let ClientError::NameExists { .. } = error
             && let Ok(copy) = side.tree.stat(name.clone()).await
             && copy.size == file.size
+            && !*copy.is_unfinished
             && may_complete(&copy, &file.into(), &self.preservation)
             && copy.attributes.file_type == file.attributes.file_type
             && copy.attributes.modified == file.attributes.modified

@@ -6,6 +6,7 @@ mod advice;
 mod edits;
 mod full_quota;
 mod history;
+mod permissions;
 mod unfinished;
 
 use dfs_client::{
@@ -653,6 +654,15 @@ async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_th
     assert!(
         target.snapshots().await.iter().any(|info| info.is_held) && verify().await.differences == 0
     );
+
+    // No sample clears recorded differences, because it could miss them.
+    source.put("large", bytes(2 << 20, 3)).await.unwrap();
+    target.mirror_and_check(&source, LIMITS).await;
+    let verdict = AdvanceMirror { directory, step: RoundStep::Verified(1) };
+    ask_once(&target.cluster, &target.user.identity().name, None, verdict).await;
+    let progress = RoundProgress::default();
+    target.mirror().verify(&source.user, ComparedBytes::Sample, &progress).await.unwrap();
+    assert!(progress.bytes.into_inner() > 2 << 20);
 }
 
 /// Sends a request directly to the leader as `user`, bypassing the client library's checks.

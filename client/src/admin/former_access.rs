@@ -16,7 +16,7 @@ use dfs_core::wire::metadata::{
 use std::collections::BTreeMap;
 
 /// The owner that root's mount shows for an inode without one.
-const ROOT_OWNER: FileOwner = FileOwner { user: 0, group: 0 };
+pub(super) const ROOT_OWNER: FileOwner = FileOwner { user: 0, group: 0 };
 /// The mode bit that lets all users read.
 const OTHER_READ: u32 = 0o004;
 

@@ -22,6 +22,7 @@ mod leftovers;
 mod links;
 mod lost_copies;
 mod obstacle;
+mod permissions;
 mod preparation;
 mod region;
 mod round;

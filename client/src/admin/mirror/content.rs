@@ -8,11 +8,16 @@
 //!
 //! An existing copy gets all its new bytes in one commit, so no reader sees a mixture of two states.
 //! Changes that are too large for one upload are collected in the work directory first.
+//!
+//! Each commit also sets [permissions](super::permissions) that are safe for its bytes.
 
 use super::equality::FilePair;
+use super::permissions::{
+    CLOSED_MODE, Surroundings, closing, has_equal_permissions, interim_permissions, permissions_of,
+};
 use super::region::Region;
 use super::sides::Sides;
-use super::walk::{KnownFile, TRANSFERS_BYTES_MAX, Walk};
+use super::walk::{KnownFile, NAMES_IN_FLIGHT, TRANSFERS_BYTES_MAX, Walk};
 use super::{MirrorError, set_mirrored_attributes};
 use crate::files::change::writer::{FileChange, FileCopy, FileMerge, FileWriter, MergePriority};
 use crate::files::commit::{Replace, StagedUpload};
@@ -28,14 +33,15 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::transfer::merge::uploaded_bytes;
 use dfs_core::transfer::mirror::{changed_ranges, cut_ranges};
 use dfs_core::types::checksum::Digest;
-use dfs_core::types::id::InodeId;
+use dfs_core::types::id::{InodeId, Revision};
 use dfs_core::types::range::FileSpan;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
-    AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes,
-    FileInfo, FilePath, FileTarget, GroupPage, ListEntry, RangeSource, SetMirroredFacts,
-    TracedInode, UploadTarget,
+    ACCESS_ACL, AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect,
+    FileAttributes, FileInfo, FilePath, FileTarget, GroupPage, ListEntry, RangeSource,
+    SetMirroredFacts, TracedInode, UploadTarget,
 };
+use futures_util::future::try_join_all;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -47,6 +53,8 @@ pub(super) struct GoalFile<'f> {
     pub trace: Option<&'f TracedInode>,
     /// The region of the target that gets the copy.
     pub region: &'f Region,
+    /// The place of the copy's name.
+    pub surroundings: Surroundings,
 }
 
 impl GoalFile<'_> {
@@ -90,7 +98,7 @@ impl Walk<'_> {
 
         match start {
             FileStart::Previous { file, has_name } => {
-                let inode = self.update_file(goal, &file).await?;
+                let inode = self.update_file(goal, &file, path.start).await?;
                 if !has_name {
                     self.target.link(inode, path.clone(), IfExists::Replace).await?;
                 }
@@ -138,14 +146,19 @@ impl Walk<'_> {
     /// Brings the previous round's copy of a file up to date, and returns its inode.
     ///
     /// `goal` is the source file now, and `known_file` its state in the previous round. The copy
-    /// changes in place, so that all its hard links see the change.
+    /// changes in place, so that all its hard links see the change. Its name belongs in `directory`.
     async fn update_file(
         &self,
         goal: GoalFile<'_>,
         known_file: &KnownFile,
+        directory: InodeId,
     ) -> Result<InodeId, MirrorError> {
-        let live_file =
-            self.target.stat(FileTarget::Inode(known_file.copy.inode.original())).await?;
+        let inode = known_file.copy.inode.original();
+        if self.closed_files.lock().await.contains_key(&inode) {
+            return Ok(inode);
+        }
+
+        let live_file = self.target.stat(FileTarget::Inode(inode)).await?;
         let has_new_bytes = goal.has_new_bytes(known_file);
         let has_new_mtime = goal.info.attributes.modified != known_file.copy.attributes.modified;
 
@@ -156,11 +169,59 @@ impl Walk<'_> {
             return Ok(live_file.inode);
         }
 
-        if has_new_bytes && !Box::pin(self.try_edit(live_file.inode, goal, known_file)).await? {
-            Box::pin(self.replace_bytes(live_file.inode, goal, known_file)).await?;
+        // Another name may still lead to the copy, past the directories that protect the original.
+        // The copy then stays closed until the walk has removed that name or protected its path.
+        let has_new_access = has_new_bytes || !has_equal_permissions(&known_file.copy, goal.info);
+        let must_close = goal.surroundings.is_private
+            && has_new_access
+            && (known_file.copy.links > 1 || !self.was_in(known_file, directory).await?);
+
+        if has_new_bytes {
+            let change = if must_close {
+                AttributeChange { mode: Some(CLOSED_MODE.into()), ..AttributeChange::default() }
+            } else if has_equal_permissions(&live_file, goal.info) {
+                AttributeChange::default()
+            } else {
+                interim_permissions(goal.info, live_file.extended.0.contains_key(ACCESS_ACL))
+            };
+            if !Box::pin(self.try_edit(inode, goal, known_file, change)).await? {
+                Box::pin(self.replace_bytes(inode, goal, known_file, change)).await?;
+            }
+        } else if must_close {
+            let request = closing(inode, &ListEntry::File(live_file.clone()));
+            set_mirrored_attributes(&self.target, request).await?;
         }
-        self.write_attributes(&live_file, goal).await?;
-        Ok(live_file.inode)
+
+        if must_close {
+            let original = Revision { inode: goal.info.inode, ..self.plan.goal_root };
+            self.closed_files.lock().await.insert(inode, original);
+        } else {
+            self.write_attributes(&live_file, goal).await?;
+        }
+        Ok(inode)
+    }
+
+    /// Gives the copies that [`Walk::update_file`] has closed the attributes of their originals.
+    pub(super) async fn open_closed_files(&self) -> Result<(), MirrorError> {
+        let open = async |(copy, in_goal): (InodeId, Revision)| {
+            let Some(ListEntry::File(original)) = self.find_at_source(in_goal, None).await? else {
+                return Err(MirrorError::NoCommonSnapshot);
+            };
+            let trace =
+                self.source.trace(original.revision()).await.map_err(MirrorError::Source)?;
+            let copy = self.target.stat(FileTarget::Inode(copy)).await?;
+            self.copy_attributes(&copy, &original, trace.as_ref()).await
+        };
+
+        let mut files = std::mem::take(&mut *self.closed_files.lock().await).into_iter();
+        while files.len() > 0 {
+            let mut batch = Vec::new();
+            for file in files.by_ref().take(NAMES_IN_FLIGHT) {
+                batch.push(open(file));
+            }
+            try_join_all(batch).await?;
+        }
+        Ok(())
     }
 
     /// Writes all changed ranges into `copy` with one commit. Returns false if they do not fit one.
@@ -169,6 +230,7 @@ impl Walk<'_> {
         copy: InodeId,
         goal: GoalFile<'_>,
         known_file: &KnownFile,
+        attributes: AttributeChange,
     ) -> Result<bool, MirrorError> {
         let original = goal.info;
         let Some(mut ranges) = self.all_changes(original, known_file).await? else {
@@ -187,6 +249,7 @@ impl Walk<'_> {
         let commit = Commit {
             base,
             ranges,
+            attributes,
             mode: CommitMode::InPlace,
             is_unfinished: *original.is_unfinished,
             ..Commit::whole(CommitTarget::Inode(copy), Expect::Any, original.size)
@@ -265,12 +328,13 @@ impl Walk<'_> {
         copy: InodeId,
         goal: GoalFile<'_>,
         known_file: &KnownFile,
+        attributes: AttributeChange,
     ) -> Result<(), MirrorError> {
         let work_file = self.rebuild_file(goal, known_file).await?;
         let file = self.target.stat(FileTarget::Inode(work_file)).await?;
 
         let _permit = self.memory.acquire_many(buffer_bytes(file.data_bytes)).await;
-        let replacement = FileCopy::to_inode(&self.target, &file, copy, AttributeChange::default());
+        let replacement = FileCopy::to_inode(&self.target, &file, copy, attributes);
         Box::pin(replacement.with_completion_of(goal.info).run()).await?;
         Ok(())
     }
@@ -304,6 +368,7 @@ impl Walk<'_> {
                 );
                 let commit = Commit {
                     ranges: first_piece.ranges,
+                    attributes: interim_permissions(goal.info, goal.surroundings.passes_on_acl),
                     is_unfinished: *goal.info.is_unfinished,
                     ..Commit::whole(target, Expect::Any, goal.info.size)
                 };
@@ -330,7 +395,10 @@ impl Walk<'_> {
         goal: GoalFile<'_>,
         known_file: &KnownFile,
     ) -> Result<(), MirrorError> {
-        if !goal.has_new_bytes(known_file) && goal.info.links == 1 {
+        // A local copy begins with the old permissions, so it goes to `path` only if these remain.
+        let is_unchanged =
+            !goal.has_new_bytes(known_file) && has_equal_permissions(&known_file.copy, goal.info);
+        if is_unchanged && goal.info.links == 1 {
             let file = self.copy_locally(&known_file.copy, path.clone(), goal).await?;
             return self.write_attributes(&file, goal).await;
         }
@@ -412,10 +480,8 @@ impl Walk<'_> {
     ) -> Result<FileInfo, ClientError> {
         let _permit = self.memory.acquire_many(buffer_bytes(file.data_bytes)).await;
 
-        let change = AttributeChange {
-            modified: Some(interim_mtime(goal.info)),
-            ..AttributeChange::default()
-        };
+        let change =
+            AttributeChange { modified: Some(interim_mtime(goal.info)), ..permissions_of(file) };
         let copy = FileCopy::to_name(&self.target, file, to, Replace::Any, change);
         Box::pin(copy.with_completion_of(goal.info).run()).await
     }
@@ -572,15 +638,24 @@ impl Walk<'_> {
         copy: &FileInfo,
         goal: GoalFile<'_>,
     ) -> Result<(), MirrorError> {
-        if awaits_finish(copy, goal.info) {
-            self.commit(goal.info, Commit::finish(copy.inode)).await?;
+        self.copy_attributes(copy, goal.info, goal.trace).await
+    }
+
+    async fn copy_attributes(
+        &self,
+        copy: &FileInfo,
+        original: &FileInfo,
+        trace: Option<&TracedInode>,
+    ) -> Result<(), MirrorError> {
+        if awaits_finish(copy, original) {
+            self.commit(original, Commit::finish(copy.inode)).await?;
         }
 
         let request = SetMirroredFacts {
             inode: copy.inode,
-            attributes: goal.info.attributes,
-            extended: goal.info.extended.clone(),
-            digests: goal.trace.and_then(|trace| trace.digests.clone()),
+            attributes: original.attributes,
+            extended: original.extended.clone(),
+            digests: trace.and_then(|trace| trace.digests.clone()),
             is_kept: true,
         };
         Ok(set_mirrored_attributes(&self.target, request).await?)

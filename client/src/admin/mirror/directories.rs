@@ -271,10 +271,7 @@ async fn put_back_one(tree: &Tree, inode: InodeId, name: FileName) -> Result<(),
 }
 
 /// Returns a directory's parent and name, or `None` if it was removed.
-pub(super) async fn current_path(
-    tree: &Tree,
-    inode: InodeId,
-) -> Result<Option<FilePath>, ClientError> {
+async fn current_path(tree: &Tree, inode: InodeId) -> Result<Option<FilePath>, ClientError> {
     let Some(ListEntry::Directory(DirectoryInfo { parent, name, .. })) =
         tree.find(FileTarget::Inode(inode)).await?
     else {

@@ -88,6 +88,16 @@ impl Walk<'_> {
         }
     }
 
+    /// Returns true if the previous round left a file's copy in this directory of the target.
+    pub async fn was_in(&self, file: &KnownFile, directory: InodeId) -> Result<bool, ClientError> {
+        let Some(common) = self.plan.common else { return Ok(false) };
+
+        let in_checkpoint = Revision { inode: directory, commit: common.checkpoint };
+        let Some(trace) = self.target.trace(in_checkpoint).await? else { return Ok(false) };
+        let old_parent = file.path.as_bytes().strip_suffix(file.path.base()).unwrap_or_default();
+        Ok(old_parent.strip_suffix(b"/").unwrap_or_default() == trace.name.without_slash())
+    }
+
     /// Returns true if a target inode already existed at the end of the previous round.
     pub(super) async fn is_in_checkpoint(
         &self,

@@ -4,15 +4,16 @@
 //! a second name there, and keeps its own until it is replaced.
 
 use super::{DELETED_AT_ONCE, Walk, first_page, is_directory, name_of};
-use crate::admin::mirror::MirrorError;
-use crate::admin::mirror::directories::current_path;
+use crate::admin::mirror::permissions::closing;
 use crate::admin::mirror::region::{Region, is_versioned_bucket, move_without_versions};
+use crate::admin::mirror::{MirrorError, set_mirrored_attributes};
 use crate::files::error::ClientError;
 use dfs_core::limit::LINKS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{IfExists, IfNotEmpty};
 use dfs_core::types::id::InodeId;
-use dfs_core::wire::metadata::{FilePath, FileTarget, ListEntry, MoveName};
+use dfs_core::types::name::FileName;
+use dfs_core::wire::metadata::{DirectoryInfo, FilePath, FileTarget, ListEntry, MoveName};
 
 impl Walk<'_> {
     /// Prepares `path`, where the target has the unrelated `live_entry`, for `goal_entry`.
@@ -127,7 +128,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Moves a directory from wherever it is now to `to`.
+    /// Moves a directory from wherever it is now to `to`, and returns it.
     ///
     /// This cannot form a cycle, because all directories above `to` are already at their final
     /// paths.
@@ -136,11 +137,26 @@ impl Walk<'_> {
         region: &Region,
         inode: InodeId,
         to: FilePath,
-    ) -> Result<(), MirrorError> {
+    ) -> Result<DirectoryInfo, MirrorError> {
         let _guard = self.move_lock.lock().await;
-        let from = current_path(&self.target, inode).await?.ok_or(MirrorError::Differs)?;
-        let request = MoveName { from, to, replaces: false, expected: Some(inode) };
-        Ok(self.rename(region, request).await?)
+        let Some(ListEntry::Directory(mut copy)) =
+            self.target.find(FileTarget::Inode(inode)).await?
+        else {
+            return Err(MirrorError::Differs);
+        };
+
+        // Close the directory until it is finished: its new parents may not protect its old entries.
+        if copy.parent != to.start {
+            let request = closing(inode, &ListEntry::Directory(copy.clone()));
+            copy.attributes = request.attributes;
+            copy.extended = request.extended.clone();
+            set_mirrored_attributes(&self.target, request).await?;
+        }
+
+        let name = FileName::new(copy.name.base()).map_err(ClientError::from)?;
+        let from = FilePath::in_directory(copy.parent, name);
+        self.rename(region, MoveName { from, to, replaces: false, expected: Some(inode) }).await?;
+        Ok(copy)
     }
 
     /// Moves an entry that is not at its final path. The caller must hold `move_lock`.

@@ -4,8 +4,10 @@
 
 use super::known::KnownEntry;
 use super::{DirectoryOrigin, PlacedDirectory, Walk, WalkStep, file_of, is_directory};
+use crate::admin::former_access::admits_more;
 use crate::admin::mirror::content::{FileStart, GoalFile};
 use crate::admin::mirror::kept_roots::is_kept_roots;
+use crate::admin::mirror::permissions::closing;
 use crate::admin::mirror::region::{Region, is_versioned_bucket};
 use crate::admin::mirror::{MirrorError, set_mirrored_attributes};
 use crate::files::error::ClientError;
@@ -25,7 +27,7 @@ impl Walk<'_> {
     /// directory, returns the steps that compare its entries.
     pub(super) async fn sync_name(
         &self,
-        parent: &PlacedDirectory,
+        parent: &Arc<PlacedDirectory>,
         name: FileName,
         goal_entry: Option<ListEntry>,
     ) -> Result<Vec<WalkStep>, MirrorError> {
@@ -70,10 +72,11 @@ impl Walk<'_> {
         }
 
         // Free the name if the wrong inode has it.
+        let surroundings = parent.surroundings.replacing(live_entry.as_ref());
         if let Some(entry) = &live_entry {
             let is_copy = match &known_entry {
                 Some(known_entry) => entry.inode() == known_entry.live_inode(),
-                None => self.try_reuse(region, entry, &goal_entry, trace.as_ref()).await?,
+                None => self.try_reuse(parent, entry, &goal_entry, trace.as_ref()).await?,
             };
 
             // A bucket with versioning cannot give way, so it serves any directory with its name.
@@ -94,6 +97,11 @@ impl Walk<'_> {
                 if template.is_some() {
                     self.pending_links.lock().await.add(&info);
                 }
+                if info.links > 1
+                    && (region.has_versioning || !self.nested_roots().await?.is_empty())
+                {
+                    self.split_links.lock().await.add(&parent.path, &info, region);
+                }
 
                 let known_file = known_entry.and_then(KnownEntry::into_file);
                 let start = match (known_file, live_entry.and_then(file_of)) {
@@ -101,7 +109,7 @@ impl Walk<'_> {
                     (None, Some(file)) => FileStart::Placed(file),
                     (None, None) => FileStart::New(template),
                 };
-                let goal = GoalFile { info: &info, trace: trace.as_ref(), region };
+                let goal = GoalFile { info: &info, trace: trace.as_ref(), region, surroundings };
                 self.place_file(&path, goal, start).await?;
                 Ok(Vec::new())
             }
@@ -117,7 +125,7 @@ impl Walk<'_> {
     /// Called only for source inodes that have no copy from the previous round.
     async fn try_reuse(
         &self,
-        region: &Region,
+        parent: &PlacedDirectory,
         live_entry: &ListEntry,
         goal_entry: &ListEntry,
         trace: Option<&TracedInode>,
@@ -129,8 +137,9 @@ impl Walk<'_> {
             && let ListEntry::File(info) = goal_entry
         {
             let is_from_this_round = live_file.commit >= self.plan.first_commit;
-            return Ok(is_from_this_round
-                || self.adopt(live_file, GoalFile { info, trace, region }).await?);
+            let surroundings = parent.surroundings;
+            let goal = GoalFile { info, trace, region: &parent.region, surroundings };
+            return Ok(is_from_this_round || self.adopt(live_file, goal).await?);
         }
 
         let pair = DirectoryPair { original: goal_entry.inode(), copy: live_entry.inode() };
@@ -154,7 +163,7 @@ impl Walk<'_> {
     /// previous round's copy (`known_entry`) there, or creates a directory.
     async fn place_directory(
         &self,
-        parent: &PlacedDirectory,
+        parent: &Arc<PlacedDirectory>,
         path: FilePath,
         original: DirectoryInfo,
         known_entry: Option<KnownEntry>,
@@ -171,19 +180,20 @@ impl Walk<'_> {
         let mut origin =
             if has_its_files { DirectoryOrigin::Previous } else { DirectoryOrigin::Found };
 
-        let live_inode = if let Some(entry) = live_entry {
-            entry.inode()
+        let copy = if let Some(ListEntry::Directory(copy)) = live_entry {
+            copy
         } else if let Some(known_entry) = known_entry {
-            self.move_directory(&parent.region, known_entry.live_inode(), path).await?;
-            known_entry.live_inode()
+            self.move_directory(&parent.region, known_entry.live_inode(), path).await?
         } else if let Some(copy) =
             self.move_marked_copy(&parent.region, original.inode, &path).await?
         {
             copy
         } else {
             origin = DirectoryOrigin::Created;
-            self.target.make_new_directory(path, original.attributes).await?.inode
+            self.target.make_new_directory(path, original.attributes).await?
         };
+        let live_inode = copy.inode;
+        self.restrict_directory(&copy, &original).await?;
         self.originals.record(original.inode, live_inode).await?;
 
         let begins_region = origin != DirectoryOrigin::Created
@@ -196,6 +206,8 @@ impl Walk<'_> {
 
         let in_goal = Revision { inode: original.inode, ..parent.in_goal };
         let directory = Arc::new(PlacedDirectory {
+            surroundings: parent.surroundings.within(&copy, &original),
+            parent: Some(Arc::clone(parent)),
             original,
             in_goal,
             path: path_below_root,
@@ -207,12 +219,30 @@ impl Walk<'_> {
             self.region_roots.lock().await.push(Arc::clone(&directory));
         }
 
-        let steps = self.first_steps(&directory);
         // The directory's last step normally sets its attributes. Without steps, do that now.
-        if steps.is_empty() {
-            self.finish_directory(&directory).await?;
-        }
+        let steps = self.first_steps(&directory);
+        self.release_directory(directory).await?;
         Ok(steps)
+    }
+
+    /// Keeps those users out of `copy` whom `original` does not admit, before it gets new entries.
+    ///
+    /// Until it is finished, the directory has both old and new entries, and must protect both.
+    pub(super) async fn restrict_directory(
+        &self,
+        copy: &DirectoryInfo,
+        original: &DirectoryInfo,
+    ) -> Result<(), ClientError> {
+        if !admits_more(copy, original) {
+            return Ok(());
+        }
+
+        let request = if admits_more(original, copy) {
+            closing(copy.inode, &ListEntry::Directory(copy.clone()))
+        } else {
+            SetMirroredFacts { is_kept: true, ..facts_of(original, copy.inode) }
+        };
+        set_mirrored_attributes(&self.target, request).await
     }
 
     /// In a resync, moves the copy of `original` to `path` if it has grants or a quota.
@@ -221,11 +251,11 @@ impl Walk<'_> {
         region: &Region,
         original: InodeId,
         path: &FilePath,
-    ) -> Result<Option<InodeId>, MirrorError> {
+    ) -> Result<Option<DirectoryInfo>, MirrorError> {
         let Some(copy) = self.originals.marked_copy_of(original) else { return Ok(None) };
 
         match self.move_directory(region, copy, path.clone()).await {
-            Ok(()) => Ok(Some(copy)),
+            Ok(copy) => Ok(Some(copy)),
             // Copy a directory again if its paths are too long to move it, or if it is in another
             // region.
             Err(
@@ -249,8 +279,8 @@ impl Walk<'_> {
 
     /// Gives a directory the attributes of its original, unless it already has them.
     ///
-    /// This runs after the directory's last step, because changing an entry changes the directory's
-    /// mtime.
+    /// This runs after the last step below the directory: changing an entry changes the directory's
+    /// mtime, and its new permissions may not protect the old entries.
     pub(super) async fn finish_directory(
         &self,
         directory: &PlacedDirectory,
@@ -265,13 +295,17 @@ impl Walk<'_> {
             return Ok(());
         }
 
-        let request = SetMirroredFacts {
-            inode: directory.live_inode,
-            attributes: original.attributes,
-            extended: original.extended.clone(),
-            digests: None,
-            is_kept: original.is_kept,
-        };
-        Ok(set_mirrored_attributes(&self.target, request).await?)
+        Ok(set_mirrored_attributes(&self.target, facts_of(original, directory.live_inode)).await?)
+    }
+}
+
+/// Returns the request that gives the directory `copy` the attributes of `original`.
+fn facts_of(original: &DirectoryInfo, copy: InodeId) -> SetMirroredFacts {
+    SetMirroredFacts {
+        inode: copy,
+        attributes: original.attributes,
+        extended: original.extended.clone(),
+        digests: None,
+        is_kept: original.is_kept,
     }
 }

@@ -6,6 +6,7 @@
 use super::{DELETED_AT_ONCE, Walk, file_of, first_page, is_directory, name_of};
 use crate::admin::mirror::MirrorError;
 use crate::admin::mirror::kept_roots::is_kept_roots;
+use crate::admin::mirror::permissions::CLOSED_MODE;
 use crate::admin::mirror::region::Region;
 use crate::files::error::ClientError;
 use dfs_core::model::IfNotEmpty;
@@ -29,8 +30,9 @@ impl Walk<'_> {
         name: String,
     ) -> Result<FilePath, ClientError> {
         let create = async || {
+            // Keep out even the owner, which the directory inherits: the files are other users'.
             let attributes =
-                FileAttributes { mode: Some(0o700.into()), ..self.plan.goal.time.into() };
+                FileAttributes { mode: Some(CLOSED_MODE.into()), ..self.plan.goal.time.into() };
             self.target
                 .make_directory(self.work_directory_path(region)?, attributes)
                 .await

@@ -6,12 +6,69 @@
 //! both cases a round edits no copy, but makes new ones.
 //!
 //! A diff lists only one name of a modified file, so the round must search for the others.
+//!
+//! A round that splits a file records that before it completes, so that a promotion can warn
+//! without the source.
 
-use super::MirrorError;
+use super::region::Region;
 use super::walk::{KnownEntry, Walk};
+use super::{MirrorError, show_mirror};
+use crate::files::error::{ClientError, Subject};
+use crate::files::tree::Tree;
+use dfs_core::format::FormatLevel;
 use dfs_core::types::id::InodeId;
-use dfs_core::wire::metadata::{FileInfo, ListEntry};
+use dfs_core::types::name::NameBytes;
+use dfs_core::wire::metadata::{
+    AdvanceMirror, FileInfo, FileTarget, ListEntry, RoundStep, ShowTime,
+};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Notices the files that a run splits. The run visits all names of each.
+#[derive(Default)]
+pub(super) struct SplitLinks {
+    /// The region of the first visited name of each source file with hard links.
+    regions: BTreeMap<InodeId, InodeId>,
+    /// The path of the first name that did not get the same copy as the others.
+    first_name: Option<NameBytes>,
+}
+
+impl SplitLinks {
+    /// Adds a name of `original` in the directory at `prefix`, which is in `region`.
+    pub fn add(&mut self, prefix: &[u8], original: &FileInfo, region: &Region) {
+        if self.first_name.is_none()
+            && (region.has_versioning
+                || *self.regions.entry(original.inode).or_insert(region.root) != region.root)
+        {
+            self.first_name = Some(NameBytes::concat(&[prefix, original.name.as_bytes()]));
+        }
+    }
+
+    /// Logs a split, if there was one, and records it at the target `root`.
+    pub async fn report(&self, target: &Tree, root: InodeId) -> Result<(), ClientError> {
+        let Some(name) = &self.first_name else { return Ok(()) };
+        tracing::warn!(%name, "versioning or snapshots here turn hard links into separate files");
+        record_split_links(target, root, true).await
+    }
+}
+
+/// Records whether the target `root` has split files, unless its format level is too low.
+pub(super) async fn record_split_links(
+    target: &Tree,
+    root: InodeId,
+    are_split: bool,
+) -> Result<(), ClientError> {
+    let directory = FileTarget::Inode(root);
+    let status = show_mirror(target, directory.clone()).await?;
+    let is_recorded = status.target().is_none_or(|role| *role.has_split_links == are_split);
+    if is_recorded
+        || *target.client.ask_cluster(&ShowTime {}).await?.level < FormatLevel::RELEASE_0_5
+    {
+        return Ok(());
+    }
+
+    let request = AdvanceMirror { directory, step: RoundStep::SplitLinks(are_split) };
+    target.ask_once(request, Subject::Cluster).await
+}
 
 /// Counts the names of the source files that got a new copy, until all their names have one.
 #[derive(Default)]

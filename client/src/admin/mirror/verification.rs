@@ -4,6 +4,7 @@
 
 use super::equality::FilePair;
 use super::kept_roots::is_kept_roots;
+use super::links::record_split_links;
 use super::region::{is_versioned_bucket, limits_links};
 use super::round::{RoundProgress, find_snapshot, source_snapshots};
 use super::sides::{Sides, at_both};
@@ -28,8 +29,6 @@ use tokio::sync::Semaphore;
 
 /// The number of pages and files that are compared at once.
 const STEPS_IN_FLIGHT: usize = 64;
-/// The number of files in a sample, on average.
-const SAMPLED_FILES: u64 = 1000;
 /// The number of bytes that are read from each sampled file.
 const SAMPLED_BYTES: u64 = 1 << 20;
 /// Maximum number of differences that are listed by name.
@@ -42,6 +41,11 @@ pub enum ComparedBytes {
     Sample,
     /// All bytes of all files.
     All,
+}
+
+impl ComparedBytes {
+    /// The number of files in a sample, on average.
+    pub const SAMPLED_FILES: u64 = 1000;
 }
 
 /// The result of a verification.
@@ -151,6 +155,8 @@ impl Mirrors {
     /// may complete meanwhile; see [`MirrorRunner`](super::MirrorRunner). Keeps two ids in memory
     /// for each file with hard links.
     ///
+    /// While differences are recorded, it compares all bytes, because a sample could miss them.
+    ///
     /// # Errors
     /// The target has no checkpoint, or the source no longer has its snapshot. Differences are not
     /// an error.
@@ -163,6 +169,8 @@ impl Mirrors {
         let status = self.show().await?;
         let role = status.target().ok_or(MirrorRefusal::NotTarget)?;
         let checkpoint = role.checkpoint.ok_or(MirrorRefusal::NoCheckpoint)?;
+        let has_differences = role.verified.is_some_and(|verdict| verdict.differences > 0);
+        let bytes = if has_differences { ComparedBytes::All } else { bytes };
 
         let compare = async {
             let snapshots = source_snapshots(source, role).await?;
@@ -190,6 +198,7 @@ impl Mirrors {
         }
 
         let verification = outcome?;
+        record_split_links(&self.0.tree, status.place.root, verification.split_links > 0).await?;
         let request = AdvanceMirror {
             directory: self.0.target(),
             step: RoundStep::Verified(verification.differences),
@@ -370,7 +379,8 @@ impl Comparison<'_> {
     /// Decides whether to compare the bytes of the next file. A sample is drawn at random.
     fn should_read_file(&self) -> bool {
         let total_files = self.progress.total_files.load(Ordering::Relaxed).max(1);
-        self.bytes == ComparedBytes::All || self.random_below(total_files) < SAMPLED_FILES
+        self.bytes == ComparedBytes::All
+            || self.random_below(total_files) < ComparedBytes::SAMPLED_FILES
     }
 
     async fn run_step(&self, step: ComparisonStep) -> Result<Finding, MirrorError> {

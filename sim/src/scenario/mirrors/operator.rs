@@ -17,15 +17,18 @@ use dfs_client::{
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Revision;
 use dfs_core::wire::metadata::{
-    AdvanceMirror, Commit, CommitTarget, Expect, FileInfo, FileTarget, MirrorChange, Once,
-    RequestKey, RoundStep, SetMirroredFacts, SnapshotAction, SnapshotInfo, TraceInode,
+    AdvanceMirror, Commit, CommitTarget, Expect, FileInfo, FileTarget, LATEST_SNAPSHOT,
+    MirrorChange, Once, RequestKey, RoundStep, SetMirroredFacts, SnapshotAction, SnapshotInfo,
+    TraceInode,
 };
 use dfs_core::wire::problem::ProblemKind;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Name of the guarantee that a site refuses writes after a demotion or a recovery.
 pub const ONE_SITE_WRITES: &str = "one-site-writes";
+/// Verifications fail their check once it is less likely than this that all samples missed a file.
+const MISSES_CHANCE_MIN: f64 = 1e-6;
 
 /// One of the two sites, identified by its current role.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -433,7 +436,7 @@ impl MirrorOperator<'_> {
         }
 
         self.corrupt_copy().await?;
-        self.serve_until_problem(ProblemKind::MirrorDiffers).await?;
+        self.serve_until_difference().await?;
 
         target.mirrors().change(MirrorChange::Resync(target.role().await?.source)).await?;
         self.confirmed_rights.may_lack_grants = true;
@@ -484,6 +487,44 @@ impl MirrorOperator<'_> {
             .ask(&Once { key: new_key().await?, request: step(RoundStep::Complete) })
             .await
             .map_err(|failure| failure.error)?)
+    }
+
+    /// Runs the service until the target's status reports the corrupted file.
+    ///
+    /// In a large tree, a sample can miss the file. So each completed verification restarts the
+    /// deadline, until chance can no longer explain the misses.
+    async fn serve_until_difference(&self) -> Verdict {
+        let target = self.direction.target;
+        let files = snapshot(target, |info| info.name == LATEST_SNAPSHOT).await?.files;
+        let miss_chance = (1.0 - ComparedBytes::SAMPLED_FILES as f64 / files as f64).max(0.0);
+        let kind = ProblemKind::MirrorDiffers;
+
+        let watch = async {
+            let mut verdict = target.role().await?.verified;
+            let mut verified_at = Instant::now();
+            let mut chance_of_misses = 1.0;
+
+            while verified_at.elapsed() < CATCH_UP_WITHIN && chance_of_misses > MISSES_CHANCE_MIN {
+                sleep(Duration::from_secs(1)).await;
+                let new_verdict = target.role().await?.verified;
+                if target.admin().admin().status().await?.has(kind) {
+                    return Ok(());
+                }
+                if new_verdict != verdict {
+                    verdict = new_verdict;
+                    verified_at = Instant::now();
+                    chance_of_misses *= miss_chance;
+                }
+            }
+            Verdict::Err(Failure::liveness(SHOWS_FAULTS, kind.name()).into())
+        };
+
+        target.shared.tally.checked(SHOWS_FAULTS, 1);
+        tokio::select! {
+            biased;
+            outcome = watch => outcome,
+            failure = Box::pin(serve(&self.direction, self.limits)) => failure,
+        }
     }
 
     /// Runs the service until the target's status reports this problem.

@@ -13,7 +13,7 @@ pub(crate) mod cluster;
 pub(crate) mod deletion;
 pub(crate) mod effective_access;
 mod former_access;
-mod hard_links;
+pub(crate) mod hard_links;
 pub(crate) mod invitation;
 pub(crate) mod joining;
 pub(crate) mod mirror;

@@ -10,6 +10,7 @@ pub mod location;
 pub mod lock;
 pub mod lost_files;
 pub mod object;
+pub mod outer_links;
 pub mod past;
 pub mod upload;
 pub mod usage;

@@ -4,15 +4,17 @@
 //! unknown, and nothing here guesses them.
 
 use super::access::Grants;
+use super::hard_links::OuterLinks;
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::tree::listing::all_pages;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
     AccessCursor, BucketInfo, EffectiveGrant, FileTarget, Grant, ListAccess, ListGrants, Openness,
     Principal, ShowAccess, UserInfo,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of buckets that [`Grants::exposures`] asks about at a time.
 const BUCKETS_AT_ONCE: usize = 8;
@@ -20,7 +22,8 @@ const BUCKETS_AT_ONCE: usize = 8;
 /// Who can reach a file or directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EffectiveAccess {
-    /// The grants on its directory and the ancestors, nearest first.
+    /// The grants on its directory and the ancestors, nearest first, and then those above a file's
+    /// other names.
     pub applying: Vec<EffectiveGrant>,
     /// The grants on directories below it, sorted by name.
     pub below: Vec<EffectiveGrant>,
@@ -72,6 +75,49 @@ impl Grants<'_> {
 
         access.below.sort_by(|first, second| first.grant.name.cmp(&second.grant.name));
         Ok(EffectiveAccess { exposure: Some(exposure), ..access })
+    }
+
+    /// Returns the grants that reach files below `directory` only through hard links outside it.
+    ///
+    /// Each comes with one such file. `access` is the answer for the directory, and its summary is
+    /// extended.
+    ///
+    /// # Errors
+    /// This client may neither list nor manage the directory.
+    pub async fn through_links(
+        self,
+        directory: FileTarget,
+        access: &mut EffectiveAccess,
+    ) -> Result<Vec<(FileName, EffectiveGrant)>, ClientError> {
+        let key = |EffectiveGrant { grant, .. }: &EffectiveGrant| {
+            (grant.directory, grant.principal.clone())
+        };
+        let mut known: BTreeSet<_> = access.applying.iter().chain(&access.below).map(key).collect();
+        let mut examined = BTreeSet::new();
+        let mut grants = Vec::new();
+
+        let mut links = OuterLinks::new(self.0, directory);
+        while let Some(link) = links.next().await? {
+            // One file stands for all whose other names are below the same marked directories.
+            if examined.contains(&link.marked) {
+                continue;
+            }
+            let of_file = match self.effective(link.name.clone()).await {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                of_file => of_file?,
+            };
+            examined.insert(link.marked);
+
+            if let (Some(exposure), Some(of_file)) = (&mut access.exposure, of_file.exposure) {
+                if of_file.whole != exposure.whole {
+                    exposure.parts = exposure.parts | of_file.whole;
+                }
+                exposure.has_shared_parts |= of_file.is_shared && !exposure.is_shared;
+            }
+            let new_grants = of_file.applying.into_iter().filter(|grant| known.insert(key(grant)));
+            grants.extend(new_grants.map(|grant| (link.name.clone(), grant)));
+        }
+        Ok(grants)
     }
 
     /// Returns the summary of each bucket's grants, or `None` where this client cannot find out.

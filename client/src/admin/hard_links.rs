@@ -1,37 +1,75 @@
 //! Finds the other names of files with hard links.
 //!
-//! No request returns the names of a file, so these functions list a whole tree.
+//! No request returns the names of a file, so the leader or the client searches a whole tree.
 
-use crate::files::error::{ClientError, ErrorKind};
+use crate::files::connection::ClientContext;
+use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::Snapshots;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::InodeId;
 use dfs_core::types::name::{FileName, NameBytes};
-use dfs_core::wire::metadata::{Difference, DifferenceKind, ListEntry, SNAPSHOTS_DIRECTORY};
+use dfs_core::wire::metadata::{
+    Difference, DifferenceKind, FileTarget, ListEntry, ListOuterLinks, OuterLink, OuterLinkPage,
+    SNAPSHOTS_DIRECTORY,
+};
 use futures_util::future::join_all;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, VecDeque};
+
+/// A search for the files below a directory that also have a hard link outside it.
+///
+/// Keeps the id of each file that it has returned.
+#[derive(Debug)]
+pub struct OuterLinks<'c> {
+    client: &'c ClientContext,
+    /// The request for the next page; absent after the last one.
+    request: Option<ListOuterLinks>,
+    page: VecDeque<OuterLink>,
+    returned: BTreeSet<InodeId>,
+}
 
 impl Tree {
-    /// Returns one name of each file below `directory` that also has a hard link outside of it.
+    /// Starts a search for the files below `directory` that also have a hard link outside it.
+    #[must_use]
+    pub fn outer_links(&self, directory: FileTarget) -> OuterLinks<'_> {
+        OuterLinks::new(&self.client, directory)
+    }
+}
+
+impl<'c> OuterLinks<'c> {
+    pub(super) fn new(client: &'c ClientContext, directory: FileTarget) -> OuterLinks<'c> {
+        let request = Some(ListOuterLinks { directory, after: None });
+        OuterLinks { client, request, page: VecDeque::new(), returned: BTreeSet::new() }
+    }
+
+    /// Returns the next file, under one of its names. A leader of release 0.4.0 finds none.
     ///
     /// # Errors
-    /// The directory cannot be listed.
-    pub async fn find_crossing_links(
-        &self,
-        directory: &FileName,
-    ) -> Result<Vec<FileName>, ClientError> {
-        // Track a file's first name and its number of names, until all of them were listed.
-        let mut incomplete_files = BTreeMap::new();
-        let mut listing = self.list(directory.prefix());
-        while let Some(file) = listing.next().await? {
-            let (_, listed_names) = incomplete_files.entry(file.inode).or_insert((file.name, 0));
-            *listed_names += 1;
-            if *listed_names >= file.links {
-                incomplete_files.remove(&file.inode);
+    /// The directory does not exist, or this client may neither list nor manage it.
+    pub async fn next(&mut self) -> Result<Option<OuterLink>, ClientError> {
+        loop {
+            while let Some(link) = self.page.pop_front() {
+                if self.returned.insert(link.inode) {
+                    return Ok(Some(link));
+                }
             }
-        }
 
-        Ok(incomplete_files.into_values().map(|(name, _)| name).collect())
+            let Some(request) = self.request.take() else { return Ok(None) };
+            let subject = Subject::File(&request.directory);
+            let page = match self.client.leader.ask(&request, subject).await {
+                Err(ClientError::Refused(Refusal::UnknownMethod)) => OuterLinkPage::default(),
+                page => page?,
+            };
+            if page.next.is_some() && page.next <= request.after {
+                return Err(ClientError::InvalidReply(
+                    "a page of links does not follow the previous one",
+                ));
+            }
+
+            self.page = page.links.into();
+            self.request = page.next.map(|next| ListOuterLinks { after: Some(next), ..request });
+        }
     }
 }
 

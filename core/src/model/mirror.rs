@@ -5,6 +5,7 @@
 //! docs/internals/mirrors.md.
 
 use super::{Digests, ExtendedAttributes, FileAttributes, FileTarget, SnapshotSchedule};
+use crate::format::{Added, FormatLevel};
 use crate::limit::MIRROR_USERS_MAX;
 use crate::types::id::{ClusterId, CommitNumber, InodeId, SessionId, SnapshotId};
 use crate::types::time::{ClusterTime, Timestamp, WallTime, whole_milliseconds};
@@ -117,6 +118,10 @@ pub struct TargetRole {
     pub checkpoint: Option<MirrorCheckpoint>,
     /// The round in progress, if any.
     pub round: Option<MirrorRound>,
+    /// True if some names are hard links at one site, and separate files at the other.
+    ///
+    /// A round sets it before it completes. Only a verification clears it.
+    pub has_split_links: Added<{ FormatLevel::RELEASE_0_5.0 }, bool>,
 }
 
 /// How often and how fast a target copies.
@@ -275,7 +280,8 @@ pub struct TakeMirrorSnapshot {
 
 /// Begins or completes a round.
 ///
-/// The request key must name a session, except for [`RoundStep::Verified`].
+/// The request key must name a session, except for [`RoundStep::Verified`] and
+/// [`RoundStep::SplitLinks`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceMirror {
     /// The target.
@@ -306,6 +312,8 @@ pub enum RoundStep {
     Complete,
     /// Records that this many names differ between the checkpoint and its source.
     Verified(u64),
+    /// Sets [`TargetRole::has_split_links`]. It cannot be cleared while a round is open.
+    SplitLinks(bool),
 }
 
 /// Overwrites the attributes and digests of an inode in a mirror target.

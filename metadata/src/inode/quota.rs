@@ -5,11 +5,12 @@
 
 use super::overdraft::{self, StoredBytes};
 use super::usage::{self, QuotaUsage};
-use super::{account, description, inodes, mark};
+use super::{account, description, fence, inodes, mark};
 use crate::cluster::allotment;
 use crate::record::{AccountRecord, Amount, MarkedDirectories, Resource, saturated};
 use crate::state::{QUOTAS, QuotaAllowance, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
 use dfs_core::limit::{DISPLACED_BYTES_ALLOWED, UNUSED_QUOTAS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{Quota, QuotaExcess, QuotaKind};
@@ -271,6 +272,36 @@ pub fn of_marked(
         }
     }
     Ok(quotas)
+}
+
+/// Fails with [`Refusal::CrossesMark`] if a directory takes hard links across a limit of bytes.
+///
+/// [`mark::check_move`] lets a marked directory pass, but its links can be older than its mark. One
+/// with snapshots or a limit of its own was searched for such links when it got them.
+pub fn check_moved_links(
+    tx: &Transaction<'_>,
+    moved: InodeId,
+    from: InodeId,
+    to: InodeId,
+) -> Result<(), MetadataError> {
+    let view = &tx.state;
+    if view.level < FormatLevel::RELEASE_0_5
+        || from == to
+        || usage::of_tree(view, moved)?.linked == 0
+    {
+        return Ok(());
+    }
+
+    let limited_above = |directory| -> Result<Vec<InodeId>, StateError> {
+        let quotas = of_marked(view, &mark::above(view, directory)?)?;
+        let limits = quotas.iter().filter(|applying| applying.quota.bytes.is_some());
+        Ok(limits.map(|applying| applying.directory).collect())
+    };
+    let is_refused = limited_above(from)? != limited_above(to)?
+        && !inodes::referred_directory(view, moved)?.1.marks.has_snapshots
+        && lowest_bytes(view, &MarkedDirectories(vec![moved]))?.is_none()
+        && !fence::is_round_in(tx, from, to)?;
+    if is_refused { Err(Refusal::CrossesMark.into()) } else { Ok(()) }
 }
 
 /// Returns the lowest limit of bytes that applies below these directories.

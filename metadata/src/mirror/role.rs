@@ -303,6 +303,7 @@ fn add(
         verified: None,
         checkpoint,
         round,
+        has_split_links: false.into(),
     })
 }
 

@@ -84,7 +84,7 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
             return Err(MirrorRefusal::Paused.into());
         }
     }
-    let needs_session = !matches!(request.step, RoundStep::Verified(_));
+    let needs_session = !matches!(request.step, RoundStep::Verified(_) | RoundStep::SplitLinks(_));
     if needs_session && session.is_none() {
         return Err(Refusal::Malformed.into());
     }
@@ -122,6 +122,13 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
         }
         (RoundStep::Verified(differences), open_round, _) => {
             target.verified = Some(MirrorVerdict { time, differences });
+            open_round
+        }
+        (RoundStep::SplitLinks(are_split), open_round, _) => {
+            // A verification has seen only the checkpoint, and not what an open round has split.
+            if are_split || open_round.is_none() {
+                target.has_split_links = are_split.into();
+            }
             open_round
         }
         (RoundStep::Complete, Some(round), _) if round.session == session => {

@@ -181,25 +181,31 @@ fn shares(access: &Access<'_>, place: &Place, principal: &Principal) -> bool {
     }
 }
 
+/// Returns the marked directories above a place, nearest first, and then those above its other
+/// names. A hard link opens a file to all who can reach the link.
+fn marked_above(view: &dyn StateReader, place: &Place) -> Result<Vec<InodeId>, StateError> {
+    let mut marked = mark::above(view, place.directory)?.0;
+    let Some((id, record)) = &place.file else { return Ok(marked) };
+
+    let mut directories = BTreeSet::from_iter(requester::other_directories(view, *id, record)?);
+    directories.extend(record.first_link().map(|link| link.directory));
+    directories.remove(&place.directory);
+
+    let mut known = BTreeSet::from_iter(marked.iter().copied());
+    for directory in directories {
+        marked.extend(mark::above(view, directory)?.0.into_iter().filter(|id| known.insert(*id)));
+    }
+    Ok(marked)
+}
+
 /// Summarises the grants on a place and its ancestors, visible or not.
 fn count_applying(
     access: &Access<'_>,
     exposure: &mut Openness,
     place: &Place,
 ) -> Result<(), StateError> {
-    // A hard link opens a file to all who can reach the link.
-    let mut directories = BTreeSet::from([place.directory]);
-    if let Some((id, record)) = &place.file {
-        directories.extend(record.first_link().map(|link| link.directory));
-        directories.extend(requester::other_directories(access.view, *id, record)?);
-    }
-    let mut ancestors = BTreeSet::new();
-    for directory in directories {
-        ancestors.extend(mark::above(access.view, directory)?.0);
-    }
-
     let rules = Rules::outside_log(access.view)?;
-    for directory in ancestors {
+    for directory in marked_above(access.view, place)? {
         for (principal, stored) in grants::on(access.view, directory)?.0 {
             let rights = rules.effective_rights(access.view, directory, &principal, stored)?;
             exposure.whole = exposure.whole | PublicRights::of(&principal, rights);
@@ -218,13 +224,17 @@ fn add_applying(
 ) -> Result<(), StateError> {
     let mut budget = PageBudget::new(u32::MAX);
     let mut position = 0;
-    for directory in mark::above(access.view, place.directory)?.0 {
+    let ancestors = mark::above(access.view, place.directory)?.0;
+    for directory in marked_above(access.view, place)? {
         let mut visible_grants = grants::on(access.view, directory)?.0;
         visible_grants.retain(|principal, _| sees_grant(access, place, principal));
 
         for (principal, rights) in visible_grants {
             if position >= skipped {
-                let effective = describe(access.view, directory, principal, rights)?;
+                let mut effective = describe(access.view, directory, principal, rights)?;
+                if !ancestors.contains(&directory) {
+                    access.conceal_name(directory, &mut effective.grant.name)?;
+                }
                 if !budget.take(effective.grant.name.len()) {
                     page.next = Some(AccessCursor::Applying(position));
                     return Ok(());

@@ -79,6 +79,18 @@ fn a_file_without_a_name_can_be_created_in_a_removed_directory() {
     }
 }
 
+#[test]
+fn a_marked_directory_takes_no_earlier_hard_link_across_a_limit_of_bytes() {
+    let mut machine = Machine::with_quota(bytes(99));
+    for (name, directory, target) in [("a", "in", "q/in"), ("q/a", "q/out", "out")] {
+        let file = machine.store(name, 1).unwrap().inode;
+        machine.link(file, &format!("{directory}/b")).unwrap();
+        machine.set_quota(directory, Quota { bytes: None, files: Some(9) });
+        assert_eq!(machine.once(move_of(directory, target)), Err(Refusal::CrossesMark));
+    }
+    machine.once(move_of("in", "deeper/in")).unwrap();
+}
+
 /// A file's hard links must all stay inside the quota directory `q`.
 #[test]
 fn the_names_of_a_file_stay_below_one_marked_directory() {

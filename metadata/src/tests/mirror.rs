@@ -588,6 +588,19 @@ fn the_whole_tree_of_a_new_cluster_can_be_a_target() {
     assert_eq!(machine.create_empty("a"), refused(ReadOnly));
 }
 
+#[test]
+fn split_hard_links_stay_recorded_while_a_round_is_open() {
+    let mut machine = with_target();
+    let session = machine.begin(goal(2)).unwrap();
+    for step in [RoundStep::SplitLinks(true), RoundStep::SplitLinks(false), RoundStep::Complete] {
+        machine.step(session, step).unwrap();
+        assert!(*machine.target().has_split_links, "{step:?}");
+    }
+
+    machine.step(session, RoundStep::SplitLinks(false)).unwrap();
+    assert!(!*machine.target().has_split_links);
+}
+
 /// A full resync first rolls back an unfinished round, and keeps the last complete round's
 /// snapshot.
 #[test]

@@ -203,6 +203,9 @@ async fn check_download_keeps_checkpoint(target: &Site, bucket: InodeId) {
 async fn check_split_links(first: &mut Site, second: &mut Site) {
     let file = second.inode("dora/g").await;
     second.admin.tree().link(file, name("moved/link"), IfExists::Fail).await.unwrap();
+    assert!(!*first.role().await.has_split_links);
+    first.run(second, LIMITS, &RoundProgress::default()).await.unwrap();
+    assert!(*first.role().await.has_split_links);
     assert_eq!(first.mirror_and_verify(second).await, 0);
 
     let progress = RoundProgress::default();
@@ -222,6 +225,44 @@ async fn check_split_links(first: &mut Site, second: &mut Site) {
     let change = AttributeChange { mode: Some(0o600.into()), ..AttributeChange::default() };
     first.admin.tree().set_attributes(name("moved/link"), change, None).await.unwrap();
     second.mirror_and_verify(first).await;
+}
+
+#[tokio::test]
+async fn status_and_promotion_report_hard_links_that_the_target_has_split() {
+    let [source, target] = two_clusters();
+    let mut source = Site::new(source).await;
+    let mut target = Site::new(target).await;
+    target.put("nested/own", Vec::new()).await.unwrap();
+    target.admin.snapshots(Some(name("nested"))).create("monday").await.unwrap();
+    target.add(&mut source, Some("own")).await.unwrap();
+
+    let file = source.put("nested/a", bytes(10, 1)).await.unwrap().inode;
+    let link = async |path| source.admin.tree().link(file, name(path), IfExists::Fail).await;
+    let copy = async || target.run(&source, LIMITS, &RoundProgress::default()).await.unwrap();
+    let is_reported = || {
+        let status = target.cluster.run(&["mirror", "status", ROOT]).succeeds().stdout;
+        status.contains("separate files")
+    };
+
+    // The target keeps links that stay inside the directory with snapshots.
+    link("nested/b").await.unwrap();
+    copy().await;
+    assert_eq!(target.inode("nested/a").await, target.inode("nested/b").await);
+    assert!(!is_reported());
+
+    link("c").await.unwrap();
+    copy().await;
+    assert!(is_reported());
+
+    source.admin.tree().delete(name("c"), None).await.unwrap();
+    target.mirror_and_verify(&source).await;
+    assert!(!is_reported());
+
+    link("d").await.unwrap();
+    copy().await;
+    let report = target.cluster.run(&["mirror", "promote", ROOT, "--force"]).succeeds().stderr;
+    let (before, _) = report.split_once("is writable").unwrap();
+    assert!(before.contains("separate files"), "{report}");
 }
 
 #[tokio::test]

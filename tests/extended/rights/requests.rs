@@ -490,6 +490,10 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
                 needs_rebuild: true,
             },
         ),
+        case(
+            By::Id,
+            ListOuterLinks { directory: FileTarget::Inode(fixture.directory), after: None },
+        ),
         case(By::Id, ListUsage { directory: fixture.directory, after: None }),
         case(By::Id, FindUnlinked { inodes: vec![fixture.deleted] }),
         case(By::Id, FindLostFiles { revisions: vec![file.revision()] }),

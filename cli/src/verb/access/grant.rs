@@ -10,8 +10,8 @@ use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::operation::grant::{AllowedRights, grant, revoke};
 use dfs_client::report::GrantReport;
-use dfs_client::{Client, ClientError, EffectiveAccess, ErrorKind, audience};
-use dfs_core::wire::metadata::{ListEntry, Openness, Principal, Rights};
+use dfs_client::{ClientError, EffectiveAccess, ErrorKind, audience};
+use dfs_core::wire::metadata::{EffectiveGrant, Openness, Principal, Rights};
 
 const GRANT_EXAMPLES: &str = "\
 Examples:
@@ -45,7 +45,9 @@ Examples:
   dfs-cli grants /
 
 Lists the grants on this directory and all its parents, and then the public grants below it; --json \
-omits the latter. Without the `manage` right, you see only the grants that apply to you.";
+omits the latter. A file also has the grants above its other hard links. For a directory, notes \
+name the grants that reach its files in this way. Without the `manage` right, you see only the \
+grants that apply to you.";
 
 /// The user or group whose grant changes.
 #[derive(Args, Debug)]
@@ -133,21 +135,28 @@ pub struct GrantsArgs {
 
 impl GrantsArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let (access, links) =
-            self.cluster.of([&self.path])?.run(async |_, client| {
-                match client.grants().effective(self.path.target()).await {
-                    Err(ClientError::NotFound { .. }) => Err(self.path.not_found()),
-                    access => Ok((access?, link_count(client, &self.path).await?)),
-                }
-            })?;
+        let (access, through_links) = self.cluster.of([&self.path])?.run(async |_, client| {
+            let mut access = match client.grants().effective(self.path.target()).await {
+                Err(ClientError::NotFound { .. }) => return Err(self.path.not_found()),
+                access => access?,
+            };
+            let through_links =
+                match client.grants().through_links(self.path.target(), &mut access).await {
+                    // Such a user sees neither the files nor the grants of others.
+                    Err(error) if error.kind() == ErrorKind::Denied => Vec::new(),
+                    grants => grants?,
+                };
+            Ok((access, through_links))
+        })?;
         let EffectiveAccess { applying: mut grants, below, exposure } = access;
 
-        if links > 1 {
-            note(format_args!(
-                "warning: {} has {links} hard links; grants on the directories of its other names \
-                 also give access, and may be missing here",
-                self.path
-            ));
+        for (file, EffectiveGrant { grant, rights, .. }) in &through_links {
+            if !rights.is_empty() {
+                note(format_args!(
+                    "{} has {rights} on files with a hard link in {}, such as {file}",
+                    grant.principal, grant.name
+                ));
+            }
         }
 
         grants.reverse();
@@ -155,7 +164,7 @@ impl GrantsArgs {
             return print_lines(grants.into_iter().map(GrantReport::from));
         }
 
-        if grants.is_empty() && links <= 1 {
+        if grants.is_empty() && through_links.is_empty() {
             note(format_args!("no grant applies to {}; administrators need none", self.path));
         }
         grants.extend(below.into_iter().filter(|effective| effective.grant.principal.is_public()));
@@ -166,16 +175,6 @@ impl GrantsArgs {
             note(format_args!("public access: {}", audience::describe(exposure)));
         }
         Ok(())
-    }
-}
-
-/// Returns the number of names of the file at `path`, or 1 for a directory or a hidden file.
-async fn link_count(client: &Client, path: &RemotePath) -> Result<u64, ClientError> {
-    let Some(name) = path.file() else { return Ok(1) };
-    match client.tree().find(name.clone()).await {
-        Ok(Some(ListEntry::File(file))) => Ok(file.links.into()),
-        Err(error) if error.kind() != ErrorKind::Denied => Err(error),
-        Ok(_) | Err(_) => Ok(1),
     }
 }
 

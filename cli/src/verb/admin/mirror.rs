@@ -284,14 +284,14 @@ fn no_role(directory: &RemotePath) -> Failure {
         .hint(advice!("see {}", "mirror status"))
 }
 
-impl ConfirmedArgs {
-    /// Asks `question` unless `--yes` was given. Fails if the user declines.
-    async fn confirm(&self, world: &World, question: &str) -> Result<(), Failure> {
-        check_can_confirm(self.yes)?;
-        let is_confirmed = self.yes || confirmed(world, format!("{question}? [y/N] ")).await?;
-        is_confirmed.ok_or_else(|| Failure::other("nothing was changed"))
-    }
+/// Asks `question` unless `--yes` was given. Fails if the user declines.
+async fn confirm(world: &World, yes: bool, question: &str) -> Result<(), Failure> {
+    check_can_confirm(yes)?;
+    let is_confirmed = yes || confirmed(world, format!("{question}? [y/N] ")).await?;
+    is_confirmed.ok_or_else(|| Failure::other("nothing was changed"))
+}
 
+impl ConfirmedArgs {
     /// Makes the source directory read-only, as the first step of a planned switch.
     async fn demote(
         &self,
@@ -332,8 +332,9 @@ impl ConfirmedArgs {
             }
         }
         if is_used {
-            self.confirm(
+            confirm(
                 world,
+                self.yes,
                 "these programs will get errors and lose any unsynced changes; demote",
             )
             .await?;
@@ -367,7 +368,7 @@ impl ConfirmedArgs {
             Some(_) => "make the copy writable",
             None => "delete the snapshots that the other sites need to continue mirroring",
         };
-        self.confirm(world, &format!("stop mirroring {directory} and {effect}")).await?;
+        confirm(world, self.yes, &format!("stop mirroring {directory} and {effect}")).await?;
 
         mirrors.remove().await?;
         note(format_args!(

@@ -1,7 +1,8 @@
 //! `du`: shows how much space directories use.
 //!
-//! The cluster maintains the totals, so the time does not depend on the number of files. Only in a
-//! snapshot does the command read every name.
+//! The cluster maintains the totals, so the time does not depend on the number of files. They count a
+//! file under only one of its names, so the leader also searches the directories with hard links.
+//! In a snapshot, the command reads every name.
 
 pub mod references;
 
@@ -19,10 +20,15 @@ use dfs_client::report::UsageReport;
 use dfs_client::{ClientError, FileName, NameBytes, Tree};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::unit::ByteCount;
-use dfs_core::wire::metadata::{Quota, ReferenceNames, SnapshotRefusal, Usage};
+use dfs_core::wire::metadata::{
+    FileTarget, Quota, ReferenceNames, SnapshotRefusal, TargetUsage, Usage,
+};
+use std::collections::BTreeMap;
 
 /// Number of lines that are printed at a time.
 const PAGE_LINES: usize = 1000;
+/// Maximum number of files that are named because a quota misses them.
+const WARNINGS_MAX: usize = 10;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -34,7 +40,8 @@ Examples:
 
 STORED is the space that the files use on storage nodes before replication, and is what quotas \
 limit. It is smaller than SIZE for sparse files, and larger after in-place edits. A copy counts \
-in full, a hard link once, and deleted files not at all. Quotas also count older versions, parts \
+in full, a file with hard links once for each NAME, and deleted files not at all. Hard links make \
+the command slower. Quotas also count older versions, parts \
 and deleted open files; --references lists them, which can be slow if there are many.";
 
 #[derive(Args, Debug)]
@@ -76,6 +83,62 @@ struct UsageLines {
     buffer: Vec<UsageReport>,
 }
 
+/// The files that the totals of directories lack, because they count under a name outside.
+#[derive(Default)]
+struct UncountedFiles {
+    /// Their size and their stored bytes, by the prefix of each directory that is shown.
+    bytes: BTreeMap<NameBytes, (u64, u64)>,
+}
+
+impl UncountedFiles {
+    /// Searches the directory at `prefix`. Warns if its quota misses the files.
+    async fn find(
+        tree: &Tree,
+        prefix: &NameBytes,
+        TargetUsage { usage, quotas, .. }: &TargetUsage,
+        depth: u16,
+    ) -> Result<UncountedFiles, ClientError> {
+        let has_limit =
+            quotas.iter().any(|info| info.inode == usage.inode && info.quota.bytes.is_some());
+        let mut warnings_left = if has_limit { WARNINGS_MAX } else { 0 };
+        let mut files = UncountedFiles::default();
+
+        let mut links = tree.outer_links(FileTarget::Inode(usage.inode));
+        while let Some(link) = links.next().await? {
+            if link.is_counted {
+                continue;
+            }
+            if warnings_left > 0 {
+                warnings_left -= 1;
+                note(format_args!(
+                    "warning: the quota misses {}, which has a hard link outside; replace it with \
+                     a copy",
+                    link.name
+                ));
+            }
+
+            let path = link.name.as_bytes();
+            let ends = (prefix.len().max(1)..path.len()).filter(|end| path[end - 1] == b'/');
+            for end in ends.take(usize::from(depth) + 1) {
+                let (bytes, stored_bytes) = files.bytes.entry(path[..end].into()).or_default();
+                *bytes = bytes.saturating_add(link.bytes);
+                *stored_bytes = stored_bytes.saturating_add(link.stored_bytes);
+            }
+        }
+        Ok(files)
+    }
+
+    /// Returns the `usage` of the directory at `prefix`, with these files.
+    fn add_to(&self, prefix: &NameBytes, usage: Usage) -> Usage {
+        let (bytes, stored_bytes) = self.bytes.get(prefix).copied().unwrap_or_default();
+        Usage {
+            bytes: usage.bytes.saturating_add(bytes),
+            stored_bytes: usage.stored_bytes.saturating_add(stored_bytes),
+            ..usage
+        }
+    }
+}
+
 impl DuArgs {
     /// Prints the space that each path uses.
     ///
@@ -94,18 +157,23 @@ impl DuArgs {
                 for_each(&paths, async |path| {
                     let selection = path.select(client).await?;
                     let tree = client.tree();
-                    let usage = match tree.usage(path.target()).await {
+                    let totals = match tree.usage(path.target()).await {
                         Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoUsage))) => {
                             return self.walk_snapshot(tree, path.below_root()?, &mut lines).await;
                         }
-                        reply => reply?.usage,
+                        reply => reply?,
+                    };
+
+                    let prefix = selection.text();
+                    let uncounted = if selection.is_file() {
+                        UncountedFiles::default()
+                    } else {
+                        UncountedFiles::find(tree, &prefix, &totals, self.depth).await?
                     };
 
                     if self.references {
-                        let names = ReferenceNames {
-                            prefix: selection.text(),
-                            is_whole: selection.is_file(),
-                        };
+                        let usage = uncounted.add_to(&prefix, totals.usage);
+                        let names = ReferenceNames { prefix, is_whole: selection.is_file() };
                         let sums = dfs_client::report::reference_usage(tree, names, &usage).await?;
                         return if self.json {
                             print_lines(&sums)
@@ -113,7 +181,7 @@ impl DuArgs {
                             print(references::table(&sums))
                         };
                     }
-                    walk(tree, selection.text(), usage, self.depth, &mut lines).await
+                    walk(tree, prefix, totals.usage, self.depth, &uncounted, &mut lines).await
                 })
                 .await
             },
@@ -151,6 +219,7 @@ async fn walk(
     prefix: NameBytes,
     usage: Usage,
     depth: u16,
+    uncounted: &UncountedFiles,
     lines: &mut UsageLines,
 ) -> Result<(), Failure> {
     // Fetch all subdirectories, one page at a time.
@@ -174,12 +243,13 @@ async fn walk(
             NameBytes::concat(&[&prefix, &name, b"/"]),
             child_usage,
             depth - 1,
+            uncounted,
             lines,
         ))
         .await?;
     }
 
-    lines.push(&prefix, &usage)
+    lines.push(&prefix, &uncounted.add_to(&prefix, usage))
 }
 
 impl UsageLines {

@@ -5,10 +5,11 @@ use crate::command::deletion::DeletionArgs;
 use crate::command::name_argument::{bucket_name, directory_name};
 use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
-use crate::view::table::{Table, count};
+use crate::view::table::Table;
 use clap::{Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::{Failure, FailureKind, finish_file};
 use dfs_client::operation::bucket::remove_bucket;
+use dfs_client::operation::quota::name_outer_links;
 use dfs_client::report::BucketReport;
 use dfs_client::report::moment::utc;
 use dfs_client::{BucketDirectory, Client, FileName, advice, audience};
@@ -202,7 +203,8 @@ impl BucketArgs {
                 check_links(client, &bucket.name).await.map_err(|failure| {
                     let message = format!("the bucket was adopted, but {}", failure.message);
                     Failure { message, ..failure }
-                })
+                })?;
+                report_unfinished_files(client, &bucket.name).await
             }
             BucketVerb::Set { name, owner, deletion, .. } => {
                 let directory = client.buckets().find(name).await?.info.directory;
@@ -262,14 +264,31 @@ async fn check_links(client: &Client, bucket: &BucketName) -> Result<(), Failure
         return Err(Failure::new(FailureKind::Denied, message));
     }
 
-    let names = client.tree().find_crossing_links(&directory).await?;
-    let Some(first) = names.first() else { return Ok(()) };
+    let Some(files) = name_outer_links(client.tree(), directory.into()).await? else {
+        return Ok(());
+    };
 
-    let files = count(names.len() as u64, "file has", "files have");
-    let message = format!("{files} hard links outside {bucket}; the first is {first}");
+    let message = format!("these files have hard links outside {bucket}: {files}");
     Err(Failure::refused(message).hint(
         "replace these files with copies: the bucket's settings do not protect their other names",
     ))
+}
+
+/// Names the files of an adopted bucket that S3 does not show, because they are unfinished.
+async fn report_unfinished_files(client: &Client, bucket: &BucketName) -> Result<(), Failure> {
+    let mut listing = client.tree().list(bucket.directory().prefix());
+    let mut has_unfinished = false;
+    while let Some(file) = listing.next().await? {
+        if *file.is_unfinished {
+            note(format_args!("{} is unfinished, so it is no object yet", file.name));
+            has_unfinished = true;
+        }
+    }
+
+    if has_unfinished {
+        note(finish_file());
+    }
+    Ok(())
 }
 
 async fn create(client: &Client, request: CreateBucket) -> Result<(), Failure> {

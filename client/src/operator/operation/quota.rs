@@ -9,12 +9,10 @@ use crate::operator::naming::remote_path::RemotePath;
 use crate::operator::volume::check_quota_change;
 use dfs_core::advice;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::types::name::FileName;
-use dfs_core::types::unit::count;
-use dfs_core::wire::metadata::{LimitChange, Quota, QuotaChange};
+use dfs_core::wire::metadata::{FileTarget, Quota, QuotaChange};
 
-/// A directory with more entries is not searched for hard links, so that `quota` stays quick.
-const SEARCHED_ENTRIES_MAX: u64 = 10_000;
+/// Maximum number of files that a refusal names.
+const NAMED_FILES_MAX: usize = 10;
 
 /// Plans a change of the quota that was `seen`, or else of the present one.
 pub async fn plan_quota<'c>(
@@ -25,13 +23,19 @@ pub async fn plan_quota<'c>(
 ) -> Result<PlannedChange<'c>, Failure> {
     let tree = client.tree();
     check_quota_change(tree, path.target(), change).await?;
-    let seen = match seen {
-        None => tree.usage(path.target()).await.map(|reply| reply.usage.quota),
-        Some(seen) => Ok(seen),
-    };
+    let usage = tree.usage(path.target()).await.map(|reply| reply.usage);
+    // Only marked directories have `unnamed`.
+    let is_marked = usage.as_ref().is_ok_and(|usage| usage.unnamed.is_some());
+    let seen = seen.map_or(usage.map(|usage| usage.quota), Ok);
+
+    let had_byte_limit = seen.as_ref().is_ok_and(|quota| quota.bytes.is_some());
+    let adds_byte_limit = !had_byte_limit && Quota::default().changed(change).bytes.is_some();
+    if adds_byte_limit {
+        check_countable(tree, path.target()).await?;
+    }
     let deletion = tree.trash().deletion_by_quota(path.target(), change).await?;
 
-    let apply = async move {
+    let set = async move {
         // A user may be allowed to change a quota, but not to read it.
         if seen.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
             let quota = tree.set_quota(path.target(), change).await?;
@@ -39,45 +43,54 @@ pub async fn plan_quota<'c>(
         }
 
         client.edits().quota(path.target(), seen?, change).await?;
-        match (change.bytes, &path.name) {
-            (LimitChange::Set(Some(_)), Some(directory)) => {
-                warn_of_crossing_links(tree, directory).await.map(Vec::from_iter)
-            }
-            _ => Ok(Vec::new()),
-        }
+        Ok(Vec::new())
     };
-    Ok(PlannedChange::new(deletion, async { apply.await.map_err(|error| explain(error, path)) }))
+    Ok(PlannedChange::new(deletion, async move {
+        let lines = set.await.map_err(|error| explain(error, path))?;
+
+        // A link may have been made meanwhile. From now on, none can cross the boundary.
+        if adds_byte_limit && !is_marked {
+            check_countable(tree, path.target()).await.map_err(|failure| {
+                let message = format!("the quota was set, but {}", failure.message);
+                Failure { message, ..failure }
+            })?;
+        }
+        Ok(lines)
+    }))
 }
 
-/// Warns of files with a hard link outside `directory`, whose bytes may count only there.
-///
-/// Call this after setting the quota, which prevents new links of this kind.
-async fn warn_of_crossing_links(
-    tree: &Tree,
-    directory: &FileName,
-) -> Result<Option<String>, ClientError> {
-    let usage = tree.usage(directory.clone()).await?.usage;
-    if usage.files == 0 {
-        return Ok(None);
-    }
-    if usage.files.saturating_add(usage.directories) > SEARCHED_ENTRIES_MAX {
-        return Ok(Some(format!(
-            "note: {directory} is too large to search for hard links; the size limit may not \
-             cover a file that also has a name outside it"
-        )));
-    }
-
-    let names = match tree.find_crossing_links(directory).await {
-        Err(error) if error.kind() == ErrorKind::Denied => return Ok(None),
-        names => names?,
+/// Fails if a limit of bytes on `directory` could miss a file, which counts under only one name.
+pub(super) async fn check_countable(tree: &Tree, directory: FileTarget) -> Result<(), Failure> {
+    let files = match name_outer_links(tree, directory).await {
+        // A new home does not exist yet. Otherwise the change itself reports these errors.
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => None,
+        files => files?,
     };
-    Ok(names.first().map(|first| {
-        format!(
-            "warning: {} hard links outside {directory}; the first is {first}\n\
-             the size limit may not cover these files until you replace them with copies",
-            count(names.len() as u64, "file has", "files have")
-        )
-    }))
+    let Some(files) = files else { return Ok(()) };
+
+    Err(Failure::refused(format_args!(
+        "a size limit cannot cover files that have hard links outside its directory: {files}"
+    ))
+    .hint(
+        "set the limit on a directory that contains all their names, remove the other names, or \
+         replace these files with copies",
+    ))
+}
+
+/// Names the first files below `directory` that have a hard link outside it, if there are any.
+pub async fn name_outer_links(
+    tree: &Tree,
+    directory: FileTarget,
+) -> Result<Option<String>, ClientError> {
+    let mut links = tree.outer_links(directory);
+    let mut names = Vec::new();
+    while let Some(link) = links.next().await? {
+        if names.len() == NAMED_FILES_MAX {
+            return Ok(Some(format!("{} and others", names.join(", "))));
+        }
+        names.push(link.name.to_string());
+    }
+    Ok((!names.is_empty()).then(|| names.join(", ")))
 }
 
 /// Converts the error of a quota request into a failure with a hint for the user.

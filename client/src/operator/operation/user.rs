@@ -1,5 +1,6 @@
 //! Adds, changes and removes users.
 
+use super::quota::check_countable;
 use super::{ChangeResult, PlannedChange, descent};
 use crate::admin::cluster::PreparedDescent;
 use crate::files::client::Client;
@@ -14,7 +15,8 @@ use dfs_core::types::name::FileName;
 use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::types::unit::count;
 use dfs_core::wire::metadata::{
-    ChangeUser, HOMES, LimitChange, MirrorRefusal, Quota, QuotaChange, UserInfo, UserSettings,
+    ChangeUser, FileTarget, HOMES, LimitChange, MirrorRefusal, Quota, QuotaChange, UserInfo,
+    UserSettings,
 };
 
 /// The bucket limit of the user that `s3 key create` adds for an administrator.
@@ -74,6 +76,9 @@ pub async fn plan_addition<'c>(
     // The home can be an existing directory, whose trash the quota then bounds.
     let deletion = match home.clone().filter(|_| settings.quota != Quota::default()) {
         Some(home) => {
+            if settings.quota.bytes.is_some() {
+                check_countable(client.tree(), home.clone().into()).await?;
+            }
             client.tree().trash().deletion_by_quota(home.into(), settings.quota.into()).await?
         }
         None => None,
@@ -165,6 +170,14 @@ pub async fn plan_edit<'c>(
     let nothing = ChangeUser { name: name.clone(), ..ChangeUser::default() };
     let change =
         ChangeUser { name: name.clone(), quota: QuotaChange::of_user(bytes, files), ..others };
+
+    // A bucket has no hard links to the outside, but a home can.
+    let newly_limited_home = change.home.or(seen.home.filter(|_| quota.bytes.is_none()));
+    if let Some(home) = newly_limited_home
+        && quota.changed(change.quota).bytes.is_some()
+    {
+        check_countable(client.tree(), FileTarget::Inode(home)).await?;
+    }
     let deletions = client.deletions_by_user_change(&change).await?;
 
     Ok(PlannedChange::new(deletions, async move {

@@ -2,7 +2,7 @@
 
 use super::moment::{span, utc};
 use super::rfc3339;
-use crate::admin::mirror::{MirrorVerification, mirror_name};
+use crate::admin::mirror::{MirrorVerification, mirror_command, mirror_name};
 use dfs_core::advice;
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::whole_milliseconds;
@@ -62,6 +62,9 @@ pub struct MirrorReport {
     pub verified_ago_ms: Option<u64>,
     /// Number of differences that the last verification found.
     pub differences: Option<u64>,
+    /// For a target: true if some names are hard links at one site, and separate files at the
+    /// other.
+    pub has_split_links: Option<bool>,
 }
 
 /// A target, as its source sees it.
@@ -92,8 +95,8 @@ pub struct MirrorVerifyReport {
     pub differences: u64,
     /// Up to 1,000 of the names that differ.
     pub named: Vec<DifferingName>,
-    /// Number of names that are hard links at one site, and separate files at the other. They do
-    /// not count as differences.
+    /// Number of names that are hard links at one site, and separate files at the other. They are
+    /// not in `differences`.
     pub split_links: u64,
     /// Up to 1,000 of these names.
     pub split_names: Vec<String>,
@@ -192,6 +195,7 @@ impl From<&MirrorStatus> for MirrorReport {
             verified_ago_ms: last_verification
                 .map(|verdict| whole_milliseconds(status.now.since(verdict.time))),
             differences: last_verification.map(|verdict| verdict.differences),
+            has_split_links: target.map(|target| *target.has_split_links),
         }
     }
 }
@@ -238,7 +242,21 @@ pub fn mirror_line(status: &MirrorStatus) -> String {
     };
     let work = status.activity.as_ref().and_then(|activity| activity.work);
     let progress = work.map_or_default(|work| format!("; {}", mirror_progress(work)));
-    format!("target, {state}, {lag}{progress}")
+    let links = if *target.has_split_links { "; some hard links are separate files" } else { "" };
+    format!("target, {state}, {lag}{progress}{links}")
+}
+
+/// Says that a target lacks hard links of its source, if it does.
+#[must_use]
+pub fn mirror_split_links(status: &MirrorStatus) -> Option<String> {
+    status.target().is_some_and(|target| *target.has_split_links).then(|| {
+        let advice = advice!(
+            "some hard links are separate files at one site, because they are in a versioned \
+             bucket or cross the boundary of a directory with snapshots; {} lists them",
+            mirror_command("verify", Some(status))
+        );
+        advice.to_string()
+    })
 }
 
 /// Returns the details of a mirror as labelled lines of text.
@@ -281,6 +299,7 @@ pub fn mirror_details(status: &MirrorStatus) -> Vec<(&'static str, String)> {
             ),
             ("runs on", Some(host.unwrap_or_else(no_host))),
             ("verified", last_verification),
+            ("hard links", mirror_split_links(status)),
             ("last error", error),
             ("what to do", advice),
         ]);

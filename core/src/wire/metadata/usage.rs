@@ -1,12 +1,13 @@
 //! Requests about usage and quotas. None of them reads the tree below a directory, except
-//! [`CheckUsage`].
+//! [`CheckUsage`] and [`ListOuterLinks`].
 
 use super::{FileTarget, Quota, QuotaChange, QuotaExcess, QuotaKind};
 use crate::limit::{BLOCK_BYTES, QUOTA_NEARLY_FULL_PERCENT};
 use crate::types::id::InodeId;
-use crate::types::name::NameBytes;
+use crate::types::name::{FileName, NameBytes};
 use crate::types::time::FileTime;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Requests the usage of a directory or file, and the quotas that apply to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +36,7 @@ pub struct Usage {
     pub files: u64,
     /// Number of subdirectories, at any depth.
     pub directories: u64,
-    /// The size of the files in bytes. A file with several names counts once.
+    /// The size of the files in bytes. A file with several names counts only at its first one.
     pub bytes: u64,
     /// The size of the blobs that the files use, in bytes and before redundancy.
     pub stored_bytes: u64,
@@ -74,6 +75,41 @@ pub struct UsagePage {
     pub directories: Vec<(NameBytes, Usage)>,
     /// True if there are more directories after this page.
     pub more: bool,
+}
+
+/// Lists the files below a directory that also have a hard link outside it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListOuterLinks {
+    /// The directory.
+    pub directory: FileTarget,
+    /// [`OuterLinkPage::next`] of the previous page.
+    pub after: Option<NameBytes>,
+}
+
+/// One page of the reply to [`ListOuterLinks`]. It can be empty even if more pages follow.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OuterLinkPage {
+    /// The files, in the order of their names. A file can appear under several of them.
+    pub links: Vec<OuterLink>,
+    /// Where the next page begins; absent on the last one.
+    pub next: Option<NameBytes>,
+}
+
+/// A file that has names both inside and outside of a directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OuterLink {
+    /// The file.
+    pub inode: InodeId,
+    /// The full path of a name inside.
+    pub name: FileName,
+    /// True if the directory's [`Usage`] includes the file's bytes.
+    pub is_counted: bool,
+    /// The file's size.
+    pub bytes: u64,
+    /// The size of the blobs that the file uses, before redundancy.
+    pub stored_bytes: u64,
+    /// The nearest marked directory of each name outside. Equal sets mean equal grants there.
+    pub marked: BTreeSet<InodeId>,
 }
 
 /// Lists the cluster's quotas, ordered by directory id.

@@ -103,3 +103,29 @@ fn a_full_quota_does_not_name_a_directory_that_the_writer_may_not_list() {
         NameBytes::from("home")
     );
 }
+
+#[test]
+fn the_search_for_outer_links_finds_each_file_and_skips_directories_without_links() {
+    let mut machine = Machine::with_nodes(3);
+    for number in 0..5000 {
+        machine.store(&format!("d/many/{number}/plain"), 0).unwrap();
+    }
+    for [first, second] in [["d/many/a", "d/b"], ["d/many/c", "c"], ["z", "d/z"]] {
+        let file = machine.store(first, 7).unwrap().inode;
+        machine.link(file, second).unwrap();
+    }
+    machine.grant("d", user("alice"), "manage").unwrap();
+
+    let list = |user, after| {
+        let request = ListOuterLinks { directory: by_name("d"), after };
+        machine.query_as(user, |access| crate::list_outer_links(access, &request))
+    };
+    assert!(list("mallory", None).is_err());
+
+    // Two pages suffice only if the search leaves out the plain files.
+    let first = list("alice", None).unwrap();
+    let second = list("alice", first.next).unwrap();
+    let links = second.links.iter().map(|link| format!("{} {}", link.name, link.is_counted));
+    assert_eq!(Vec::from_iter(links), ["d/many/c true", "d/z false"]);
+    assert_eq!((first.links, second.next), (Vec::new(), None));
+}

@@ -98,7 +98,7 @@ impl PrepareArgs {
 
         let mut outcome = Ok(());
         if !report.changes.is_empty() {
-            self.target.confirm(world, &question(&report)).await?;
+            super::confirm(world, self.target.yes, &question(&report)).await?;
             outcome = apply(client, &preparation, &mut report).await;
         }
         show(self.json, || &report, String::new)?;

@@ -2,8 +2,8 @@
 //!
 //! They need the key for the source cluster, which is stored on that machine.
 
-use super::DirectoryArgs;
 use super::prepare::SetupSummary;
+use super::{DirectoryArgs, confirm};
 use crate::command::deletion::DeletionArgs;
 use crate::command::machine_options::MachineArgs;
 use crate::command::name_argument::directory_name;
@@ -15,13 +15,17 @@ use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::rate_limit::RateLimit;
 use dfs_client::report::moment::{parse_span, span, utc};
-use dfs_client::report::{DifferenceReport, MirrorVerifyReport, mirror_name, mirror_progress};
+use dfs_client::report::{
+    DifferenceReport, MirrorVerifyReport, mirror_name, mirror_progress, mirror_split_links,
+};
 use dfs_client::{
     Advice, Client, ComparedBytes, FileName, MirrorError, MirrorJob, Mirrors, Promotion,
     RoundLimits, RoundProgress, SourceVersions, TargetOptions, World, advice,
 };
 use dfs_core::types::time::Timestamp;
-use dfs_core::wire::metadata::{MirrorChange, MirrorPace, MirrorRefusal, MirrorWork, SnapshotInfo};
+use dfs_core::wire::metadata::{
+    MirrorChange, MirrorPace, MirrorRefusal, MirrorStatus, MirrorWork, SnapshotInfo,
+};
 use dfs_machine::directory::MachineDirectory;
 use dfs_machine::mirror::MachineMirror;
 use std::path::Path;
@@ -43,7 +47,8 @@ Examples:
   dfs-cli mirror verify projects --all
 
 Compares all names and attributes, and a sample of the data. The service also does this once a \
-week. Mirroring pauses during the check. The exit code is 7 if anything differs.";
+week. Mirroring pauses during the check. The exit code is 7 if anything differs, even \
+hard links that a site cannot keep. After it has found differences, it reads all data.";
 
 const RESYNC_HELP: &str = "\
 Examples:
@@ -156,6 +161,9 @@ pub struct PromoteArgs {
     /// Continue from the last complete snapshot without contacting the source
     #[arg(long)]
     force: bool,
+    /// Do not ask for confirmation if hard links have become separate files
+    #[arg(short, long)]
+    yes: bool,
 }
 
 /// Parses the argument of `--every`.
@@ -182,6 +190,11 @@ fn planned_loss(has_interrupted_writes: Option<bool>) -> Advice {
              writing"
         ),
     }
+}
+
+/// Warns if the target lacks hard links of its source, and returns true if so.
+fn warn_of_split_links(status: &MirrorStatus) -> bool {
+    mirror_split_links(status).inspect(|text| note(format_args!("warning: {text}"))).is_some()
 }
 
 fn show_progress(work: MirrorWork) {
@@ -349,12 +362,18 @@ impl VerifyArgs {
             );
         }
 
-        let exception = match comparison.split_links {
-            0 => String::new(),
-            number => format!(", except for the hard links of {}", count(number, "name", "names")),
-        };
+        if comparison.split_links > 0 {
+            let names = count(comparison.split_links, "name differs", "names differ");
+            return Err(Failure::integrity(format!("the hard links of {names} between the sites"))
+                .hint(advice!(
+                    "replace the links with copies at the source, or delete the snapshots that \
+                     separate them and run {}; a versioned bucket can have no links",
+                    "mirror resync"
+                )));
+        }
+
         note(format_args!(
-            "the snapshot of {} UTC matches its source{exception}: {}",
+            "the snapshot of {} UTC matches its source: {}",
             utc(comparison.time),
             mirror_progress(work)
         ));
@@ -368,7 +387,7 @@ impl ResyncArgs {
         let invitation =
             self.from.as_deref().map(|text| read_invitation(text, "mirror allow")).transpose()?;
 
-        self.target.run(async |_, machine_mirror, _| {
+        self.target.run(async |_, machine_mirror, mirrors| {
             let source = match &invitation {
                 Some(invitation) => {
                     Some(machine_mirror.join_source(invitation, self.source.as_ref()).await?)
@@ -394,6 +413,7 @@ impl ResyncArgs {
             let work =
                 machine_mirror.take_over(MirrorJob::Update, &show_progress, run_round).await?;
             note(format_args!("the copy follows its source again: {}", mirror_progress(work)));
+            warn_of_split_links(&mirrors.show().await?);
             Ok(())
         })
     }
@@ -408,10 +428,16 @@ impl PromoteArgs {
 
         // The final step of all three cases below: make the directory writable, and report which
         // snapshot it contains.
-        let promote = async |client: &Client, mirrors: &Mirrors, loss_note: &str| {
+        let promote = async |world: &World, client: &Client, mirrors: &Mirrors, loss_note: &str| {
             let status = mirrors.show().await?;
             if status.mirror.is_none() {
                 return Err(super::no_role(&place.directory));
+            }
+
+            // No question may delay the recovery from a disaster.
+            if warn_of_split_links(&status) && !self.force {
+                let question = "a write to one of these names will not reach the others; promote";
+                confirm(world, self.yes, question).await?;
             }
 
             let promotion = if self.force { Promotion::Forced } else { Promotion::Checked };
@@ -437,14 +463,15 @@ impl PromoteArgs {
 
         // With `--force`, promote at once, without contacting the source cluster.
         if self.force {
-            return place
-                .run(async |_, client, mirrors| promote(client, mirrors, FORCED_LOSS).await);
+            return place.run(async |world, client, mirrors| {
+                promote(world, client, mirrors, FORCED_LOSS).await
+            });
         }
 
-        self.target.run(async |_, machine_mirror, mirrors| {
+        self.target.run(async |world, machine_mirror, mirrors| {
             // If this directory is not a mirror's target, it has no source to copy from.
             if mirrors.show().await?.target().is_none() {
-                return promote(machine_mirror.admin(), mirrors, FORCED_LOSS).await;
+                return promote(world, machine_mirror.admin(), mirrors, FORCED_LOSS).await;
             }
 
             // Otherwise stop the background service's copying (`take_over`), copy the source's last
@@ -453,7 +480,7 @@ impl PromoteArgs {
                 async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
                     mirrors.run_last_round(source, RoundLimits::default(), progress).await?;
                     let loss_note = planned_loss(mirrors.has_interrupted_writes(source).await?);
-                    promote(machine_mirror.admin(), mirrors, &loss_note.to_string())
+                    promote(world, machine_mirror.admin(), mirrors, &loss_note.to_string())
                         .await
                         .map_err(|failure: Failure| MirrorError::Caller(failure.into()))
                 };

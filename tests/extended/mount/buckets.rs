@@ -79,6 +79,17 @@ fn s3_shows_a_file_only_after_its_program_has_finished_it() {
     }
 }
 
+#[test]
+fn a_killed_writer_leaves_an_ordinary_file_outside_of_buckets() {
+    needs!();
+    let mounted = Mounted::shared();
+
+    mounted.run(
+        r#"sh -c 'exec > log; echo line; kill $$' || true
+        is line cat log; report=$($DFS stat $PREFIX/log); [[ $report != *unfinished* ]]"#,
+    );
+}
+
 /// Pausing the mount process must not publish a file that is still open as an S3 version.
 ///
 /// At each `close`, the mount checks whether the program has another descriptor for the file. The

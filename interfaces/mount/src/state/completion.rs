@@ -3,6 +3,7 @@
 //! A handle *produces* a file if it has created or truncated it, or continues one that a dead writer
 //! has left. Commits are [unfinished](dfs_core::wire::metadata::Commit::is_unfinished) until an
 //! `fsync`, or the last `close` of the last such handle. That call's own commit finishes the file.
+//! A rename or link also finishes a file that no handle produces.
 //!
 //! A file in a bucket with versioning is a [`Draft`](super::Draft) instead, which the same calls
 //! publish.
@@ -17,7 +18,8 @@ pub struct WriterId(u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ProducerState {
     Active,
-    /// The handle was closed, or its last write failed. Another change makes it active again.
+    /// The handle was closed, its last write failed, or another handle has emptied the file since.
+    /// Another change makes it active again.
     Paused,
 }
 
@@ -44,6 +46,11 @@ impl Completion {
     /// Returns true if closing this handle can finish the file.
     pub fn is_producing(&self, writer: WriterId) -> bool {
         self.producers.get(&writer) == Some(&ProducerState::Active)
+    }
+
+    fn activate(&mut self, writer: WriterId) {
+        self.producers.insert(writer, ProducerState::Active);
+        self.goal = CompletionGoal::Keep;
     }
 
     fn has_producer(&self) -> bool {
@@ -94,6 +101,16 @@ impl CommitPlanner<'_> {
             && !self.has_changes()
     }
 
+    /// Returns true for an abandoned file that has a name, and that the mount's user may write to.
+    pub fn can_finish_abandoned(&self) -> bool {
+        self.is_abandoned() && !self.links.is_nameless() && self.write_refusal().is_none()
+    }
+
+    /// Returns true if the file is unfinished, and no handle of this mount produces it.
+    fn is_abandoned(&self) -> bool {
+        self.is_unfinished() && !self.completion.has_producer()
+    }
+
     fn is_stored_unfinished(&self) -> bool {
         self.file().is_some_and(|file| *file.info.is_unfinished)
     }
@@ -102,16 +119,17 @@ impl CommitPlanner<'_> {
 impl Editor<'_> {
     /// Records that a handle is about to change the file's bytes. The caller holds the write lock.
     pub fn continue_file(&mut self, writer: WriterId) {
-        let is_abandoned = self.plan().is_unfinished() && !self.completion.has_producer();
-        if is_abandoned || self.completion.producers.contains_key(&writer) {
-            self.begin_file(writer);
+        if self.plan().is_abandoned() || self.completion.producers.contains_key(&writer) {
+            self.completion.activate(writer);
         }
     }
 
     /// Records that a handle is about to set the file's size. The caller holds the write lock.
     pub fn resize_file(&mut self, writer: WriterId, size: u64) {
-        if size == 0 || size < self.size() {
+        if size == 0 {
             self.begin_file(writer);
+        } else if size < self.size() {
+            self.completion.activate(writer);
         } else {
             self.continue_file(writer);
         }
@@ -153,6 +171,15 @@ impl Editor<'_> {
         self.completion.producers.clear();
     }
 
+    /// Finishes a file if [`CommitPlanner::can_finish_abandoned`] allows it. Returns true if so.
+    pub fn finish_abandoned(&mut self) -> bool {
+        let can_finish = self.plan().can_finish_abandoned();
+        if can_finish {
+            self.request_finish();
+        }
+        can_finish
+    }
+
     fn request_finish(&mut self) {
         let needs_commit = self.has_changes() || self.plan().is_stored_unfinished();
         let can_commit = !self.lifecycle.is_versioned()
@@ -173,10 +200,12 @@ impl Editor<'_> {
         self.completion.producers.remove(&writer);
     }
 
-    /// Records that a handle creates or truncates the file.
+    /// Records that a handle creates or empties the file.
+    ///
+    /// The bytes of earlier producers are gone, so the file no longer waits for these.
     pub fn begin_file(&mut self, writer: WriterId) {
-        self.completion.producers.insert(writer, ProducerState::Active);
-        self.completion.goal = CompletionGoal::Keep;
+        self.completion.producers.values_mut().for_each(|state| *state = ProducerState::Paused);
+        self.completion.activate(writer);
     }
 }
 

@@ -58,7 +58,7 @@ impl Writing {
         requester: Requester,
     ) -> Result<Arc<Inode>, Errno> {
         let name = EntryName::new(parent.id, name);
-        let _lock = self.store_before_naming(inode).await?;
+        let _lock = self.store_before_naming(inode, requester).await?;
         let id = inode.cluster_id();
 
         let is_first_name = inode.state.lock().links().is_nameless();
@@ -213,7 +213,7 @@ impl Writing {
             return Err(Errno::XDEV);
         }
         let checked_target = self.names.live.named(&new);
-        drop(self.store_before_naming(&inode).await?);
+        drop(self.store_before_naming(&inode, requester).await?);
 
         // Lock the replaced file, so that its first commit cannot race with this rename.
         let replaced_inode = self.names.live.named(&new).filter(|other| other.id != inode.id);
@@ -304,8 +304,8 @@ impl Writing {
     ) -> Result<(), Errno> {
         let first = self.names.live.named(&first_name).ok_or(Errno::STALE)?;
         let second = self.names.live.named(&second_name).ok_or(Errno::STALE)?;
-        drop(self.store_before_naming(&first).await?);
-        drop(self.store_before_naming(&second).await?);
+        drop(self.store_before_naming(&first, requester).await?);
+        drop(self.store_before_naming(&second, requester).await?);
 
         let expected = Some([first.cluster_id(), second.cluster_id()]);
         let request = ExchangeNames { paths: [first_name.path()?, second_name.path()?], expected };
@@ -327,17 +327,29 @@ impl Writing {
 
     /// Writes back a file before it is linked or renamed, and returns its write lock.
     ///
+    /// A new name publishes a file, so this finishes one that no handle here still produces.
+    ///
     /// Fails if changes were lost meanwhile, or with `EPERM` if it is being written in a versioned
     /// bucket.
-    async fn store_before_naming(&self, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
+    async fn store_before_naming(
+        &self,
+        inode: &Arc<Inode>,
+        requester: Requester,
+    ) -> Result<WriteLock, Errno> {
         if inode.is_versioned() {
             return Err(Errno::PERM);
         }
 
         let losses = inode.loss_count();
-        let lock = self.write_back.store_early(inode, self.losses.lock_inode(inode).await).await?;
+        let mut lock =
+            self.write_back.store_early(inode, self.losses.lock_inode(inode).await).await?;
         inode.state.lock().check_losses(losses)?;
         inode.state.lock().shown().check_same_owner()?;
+
+        if inode.state.lock().edit().finish_abandoned() {
+            self.deferred.assign_subqueue(inode, requester.subqueue);
+            lock = self.write_back.store_early(inode, lock).await?;
+        }
         Ok(lock)
     }
 }

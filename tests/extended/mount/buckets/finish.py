@@ -35,6 +35,14 @@ def begin(name):
     return os.open(name, REWRITE)
 
 
+def write_and_die(name):
+    child = os.fork()
+    if child == 0:
+        os.write(os.open(name, REWRITE), b"half")
+        os.kill(os.getpid(), signal.SIGKILL)
+    os.waitpid(child, 0)
+
+
 # Neither a duplicate's close, nor a child's exit, nor a child's death finishes the file.
 descriptor = begin("shared")
 os.write(descriptor, b"one")
@@ -50,12 +58,31 @@ expect("empty", b"")
 
 # A writer that a signal kills leaves the old contents.
 os.close(begin("killed"))
-child = os.fork()
-if child == 0:
-    os.write(os.open("killed", REWRITE), b"half")
-    os.kill(os.getpid(), signal.SIGKILL)
-os.waitpid(child, 0)
+write_and_die("killed")
 expect("killed", b"")
+
+# A rewrite does not wait for an earlier writer that hangs.
+descriptor = begin("retried")
+os.write(descriptor, b"half")
+subprocess.run(["sh", "-c", "printf new > retried"], check=True)
+if "versions" not in sys.argv[1]:
+    expect("retried", b"new")
+os.close(descriptor)
+expect("retried", b"new")
+
+# `fsync` of a directory publishes a file only if it could not be durable otherwise.
+descriptor = begin("synced")
+os.write(descriptor, b"new")
+os.fsync(os.open(".", os.O_RDONLY))
+expect("synced", b"new" if "versions" in sys.argv[1] else b"old")
+os.close(descriptor)
+
+# A rename or link finishes a killed writer's file.
+if "versions" not in sys.argv[1]:
+    for publish in (os.rename, os.link):
+        write_and_die("draft")
+        publish("draft", publish.__name__)
+        expect(publish.__name__, b"half")
 
 # A file that is stored and linked before its `close` is finished by it.
 if "versions" not in sys.argv[1]:

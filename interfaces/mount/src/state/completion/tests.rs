@@ -91,3 +91,19 @@ fn a_write_after_a_close_begins_again_and_one_after_an_fsync_is_an_edit() {
     state.edit().continue_file(writer);
     assert!(!store(&mut state));
 }
+
+#[test]
+fn a_rewrite_waits_for_an_earlier_writer_only_if_that_has_written_since() {
+    for writes_again in [false, true] {
+        let (mut state, earlier_writer) = new_file();
+        assert!(store(&mut state));
+
+        let writer = state.edit().add_writer();
+        state.edit().begin_file(writer);
+        if writes_again {
+            state.edit().continue_file(earlier_writer);
+        }
+        state.edit().close_file(writer);
+        assert_eq!(state.plan().is_unfinished(), writes_again);
+    }
+}

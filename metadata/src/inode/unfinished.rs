@@ -5,17 +5,18 @@
 //!
 //! If such a commit replaces a finished version in a bucket, S3 goes on *serving* that version. It
 //! is in the trash like any overwritten version, but its expiry does not free it: it then counts
-//! against the quotas until the file is finished, renamed or deleted.
+//! against the quotas until the file is finished, renamed or deleted. A deleted file takes that
+//! version along into the trash, and back out of it.
 
 use super::trash::{self, RemovalGrace};
 use super::{bucket, mark};
 use crate::record::{
-    InodeBody, InodeRecord, OldVersion, Retention, TrashRecord, UnfinishedFile, VersionId,
+    InodeBody, InodeRecord, Link, OldVersion, Retention, TrashRecord, UnfinishedFile, VersionId,
 };
 use crate::state::{INODES, OLD_VERSIONS, Transaction};
 use crate::table::{StateError, StateReader};
 use dfs_core::limit::DISPLACED_KEPT_MS;
-use dfs_core::model::depends_on_bytes;
+use dfs_core::model::{RemovalReason, depends_on_bytes};
 use dfs_core::types::id::InodeId;
 use std::time::Duration;
 
@@ -87,6 +88,47 @@ pub fn keep(
     let trash = trash::add(tx, retention, item);
     tx.put(OLD_VERSIONS, (id.inode, id.created), &OldVersion { trash, ..old });
     Ok(())
+}
+
+/// Keeps the version that S3 serves for a whole grace period, before its file loses the name `link`.
+pub fn renew(
+    tx: &mut Transaction<'_>,
+    inode: InodeId,
+    file: &InodeRecord,
+    link: &Link,
+) -> Result<(), StateError> {
+    let Some(created) = file.served_version() else { return Ok(()) };
+    let key = OLD_VERSIONS.referred(&tx.state, (inode, created))?.trash;
+
+    let mut item = trash::take(tx, key)?;
+    if item.origin.is_none() {
+        item = trash::with_origin(tx, item, link, RemovalReason::Overwritten)?;
+    }
+    keep(tx, VersionId { inode, created }, Retention::Grace, &item)
+}
+
+/// Returns the state of an unfinished file that gets a removed name back.
+///
+/// S3 then serves the same version as before, unless that has left the trash.
+pub fn after_restore(
+    tx: &mut Transaction<'_>,
+    inode: InodeId,
+    state: UnfinishedFile,
+) -> Result<UnfinishedFile, StateError> {
+    let Some(created) = state.served else { return Ok(state) };
+    let id = VersionId { inode, created };
+    let Some(old) = OLD_VERSIONS.get(&tx.state, (inode, created))? else {
+        return Ok(UnfinishedFile::default());
+    };
+
+    let is_in_trash = old.trash.retention == Retention::Grace
+        && !trash::has_expired(&tx.state, Some(tx.counters.time), old.trash)?;
+    if !is_in_trash && !is_served(&tx.state, id)? {
+        return Ok(UnfinishedFile::default());
+    }
+
+    tx.changed_versions.insert(id);
+    Ok(state)
 }
 
 /// Leaves a version to the trash if S3 no longer serves it after a file changes to `new`.

@@ -4,7 +4,7 @@
 //! with versioning, the file becomes an older version instead, whichever request removes its name.
 
 use super::{deleted_settings, entries, path, policy, versioning};
-use crate::inode::{bucket, description, inodes, mark, trash, usage};
+use crate::inode::{bucket, description, inodes, mark, trash, unfinished, usage};
 use crate::record::{
     EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashRecord,
 };
@@ -139,7 +139,10 @@ pub fn discard(
         record = inodes::referred(&tx.state, target.inode())?;
     }
 
+    // Do this first, so that the file is the latest trash item of its name.
     let id = target.inode();
+    unfinished::renew(tx, id, &record, link)?;
+
     let item = TrashRecord::new(TrashItem::Entry(target), mark::above(&tx.state, link.directory)?);
     // There is nothing to restore of an empty file that only held the name for its successor.
     let is_placeholder = reason == RemovalReason::Replaced

@@ -254,6 +254,11 @@ fn last_name(id: &FileTarget, file: FileInfo) -> Result<FileName, Failure> {
 
 fn restored_message(entry: &ListEntry) -> String {
     match entry {
+        ListEntry::File(file) if *file.is_unfinished => format!(
+            "restored {} ({}); it is unfinished, so S3 serves its old contents or no object",
+            file.name,
+            ByteCount(file.size)
+        ),
         ListEntry::File(file) => format!("restored {} ({})", file.name, ByteCount(file.size)),
         ListEntry::Directory(_) => format!("restored {}", entry.text()),
     }

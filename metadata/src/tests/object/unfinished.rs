@@ -182,3 +182,25 @@ fn a_purge_leaves_the_old_contents_until_s3_no_longer_serves_them() {
     bucket.finish(&file);
     assert_eq!(bucket.machine.as_admin(|machine| machine.purge("pics/")).files, 1);
 }
+
+#[test]
+fn a_file_that_is_restored_to_its_name_has_its_old_contents_again() {
+    for (key, size) in [("a", Some(10)), ("b", None)] {
+        for is_edit in [false, true] {
+            let mut bucket = Bucket::new();
+            let old = bucket.put_old();
+            bucket.write_part(if is_edit { write(&old, 0..12) } else { rewrite(&old, 3) });
+            bucket.empty_trash();
+
+            bucket.delete("a", None).unwrap();
+            bucket.machine.wait(2 * dfs_core::limit::DISPLACED_KEPT_MS);
+            bucket.machine.as_admin(|machine| {
+                machine.reclaim_all();
+                machine.link(old.inode, &format!("pics/{key}")).unwrap();
+            });
+
+            bucket.empty_trash();
+            assert_eq!(bucket.size_of(key), size);
+        }
+    }
+}

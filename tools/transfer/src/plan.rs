@@ -7,7 +7,7 @@
 use crate::entry::{Entry, EntryAttributes, FileNode, Node, parent};
 use crate::preservation::{DirectoryGoal, Preservation, TargetDirectory};
 use crate::stamp;
-use dfs_client::failure::Failure;
+use dfs_client::failure::{Failure, finish_file};
 use dfs_client::report::Omissions;
 use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::FileType;
@@ -294,10 +294,15 @@ impl Planner {
 
     /// Plans a file that both trees have.
     fn compare(&mut self, path: NameBytes, source: FileNode, target: FileNode) {
+        // S3 does not serve the bytes of an unfinished file, so such a file is never up to date.
+        let is_unfinished = target.info().is_some_and(|file| *file.is_unfinished);
         if self.rules.keeps_newer && target.attributes.modified > source.attributes.modified {
             if target.is_lost {
                 let reason = "the target's file is newer, but its data is lost or on offline nodes";
                 self.plan.failures.push((path, Failure::integrity(reason)));
+            } else if is_unfinished {
+                let failure = Failure::refused("the target's file is newer, but unfinished");
+                self.plan.failures.push((path, failure.hint(finish_file())));
             } else {
                 self.plan.unchanged += 1;
             }
@@ -320,6 +325,7 @@ impl Planner {
         let change = if type_differs
             || source.size != target.size
             || target.is_lost
+            || is_unfinished
             || self.preservation.cannot_close(&current, &attributes)
         {
             FileChange::Copy

@@ -105,7 +105,9 @@ impl LocalFile<'_> {
             Err(ClientError::NotFound { .. }) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        if file.size != size || file.attributes.file_type != FileType::Regular {
+        // S3 does not serve the bytes of an unfinished file, so such a file is never up to date.
+        let is_regular = file.attributes.file_type == FileType::Regular;
+        if file.size != size || !is_regular || *file.is_unfinished {
             return Ok(None);
         }
 

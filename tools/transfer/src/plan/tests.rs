@@ -46,7 +46,12 @@ fn tree(words: &str) -> VecDeque<Entry> {
             "implicit" => Node::Directory(EntryAttributes::default()),
             _ if path.is_empty() || path.ends_with('/') => Node::Directory(attributes.into()),
             _ => {
-                let file = FileInfo { attributes, ..file_info(path, 1 + u64::from(has("larger"))) };
+                let is_unfinished = has("unfinished").into();
+                let file = FileInfo {
+                    attributes,
+                    is_unfinished,
+                    ..file_info(path, 1 + u64::from(has("larger")))
+                };
                 Node::File(FileNode { links: 1 + u64::from(has("linked")), ..file.into() })
             }
         };
@@ -185,6 +190,12 @@ fn update_keeps_files_that_are_newer_in_the_target() {
         "a=newer b c",
         "copy b, copy c",
     );
+}
+
+#[test]
+fn an_unfinished_target_is_never_up_to_date() {
+    check(KEEP, "a", "a=unfinished", "copy a");
+    check(Rules { keeps_newer: true, ..KEEP }, "a", "a=unfinished,newer", "fail a");
 }
 
 #[test]

@@ -652,8 +652,8 @@ fn another_tree_with_the_same_fixed_times_is_copied_and_then_trusted() {
         sync("one");
         assert_eq!(["two", "two"].map(sync), ["copy file, copy link", ""]);
     }
-    user.run("put -r one -n other-tree/put").succeeds();
-    user.run("put -r --overwrite two -n other-tree/put").succeeds();
+    user.run("put -r one --name other-tree/put").succeeds();
+    user.run("put -r --overwrite two --name other-tree/put").succeeds();
     assert_eq!(cluster.get("other-tree/put/file"), b"two");
 
     // Each comparison ends with a new stamp, which would change the ctime.

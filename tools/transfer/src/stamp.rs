@@ -19,7 +19,7 @@ const FINGERPRINTS: i64 = 1 << 30;
 /// A local stamp holds while the ctime stays in one interval of this length, about 4 ms.
 const LOCAL_INTERVAL_NS: i64 = 1 << 22;
 /// How often to set a local stamp. An attempt fails if it moves the ctime to another interval.
-const LOCAL_ATTEMPTS: usize = 3;
+const LOCAL_ATTEMPTS: usize = 6;
 /// How long after its creation a copy may still get its attributes and further names.
 const COMPLETION_NS: i64 = 2 * NANOSECONDS_PER_SECOND;
 /// The time that a slow download, of 1 MB/s, takes for a byte.

@@ -366,6 +366,7 @@ impl FileSystem {
         // The reply may show another machine's appends. During a truncation, the kernel holds back
         // the writes that an invalidation would wait for.
         let attributes = volume.names.attributes(&inode);
+        inode.state.lock().retract_announcement();
         volume.kernel.handle_reply(&inode, attributes.valid, self.caller.thread);
         if request.size.is_none() {
             let _ = Box::pin(volume.reading.announce_growth(&inode, attributes.size)).await;

@@ -182,6 +182,13 @@ impl InodeState {
         self.kernel.attributes_valid_until = Some(now + 2 * CACHE_TIME);
     }
 
+    /// Records that the last attributes went into the reply to a change of attributes.
+    ///
+    /// Linux takes a new mtime from that reply without dropping its pages (`fuse_do_setattr`).
+    pub fn retract_announcement(&mut self) {
+        self.kernel.announced_generation = self.kernel.cached_generation;
+    }
+
     /// Lets the kernel keep its pages from before this inode's eviction, if they are still current.
     pub fn restore_pages(&mut self, revision: Revision) {
         if self.shown().clean_revision() == Some(revision) {

@@ -463,6 +463,10 @@ fn a_reply_from_before_a_remote_change_is_fenced_before_another_thread_gets_one(
         state.handle_opened(false);
         assert_eq!(state.shown().has_unnoticed_stale_pages(now), !is_contended);
 
+        // It keeps them if only a new mtime came, in the reply to a `chmod`.
+        state.retract_announcement();
+        assert!(state.shown().has_unnoticed_stale_pages(now));
+
         // The kernel caches the attributes again once the changes have ended.
         assert_eq!(show(&mut state, now + CONTENTION_TIME), cache_time);
     }

@@ -40,7 +40,7 @@ impl Site {
         self.admin.overwrite(&file, 0, SECRET).await.unwrap();
     }
 
-    async fn rename(&self, from: &str, to: &str) {
+    async fn move_over(&self, from: &str, to: &str) {
         let from = name(from).into();
         let request = MoveName { from, to: name(to).into(), replaces: true, expected: None };
         self.admin.tree().rename(request).await.unwrap();
@@ -115,7 +115,7 @@ async fn no_step_of_a_round_shows_bytes_to_a_user_whom_the_source_keeps_out() {
     source.protect("chown", 1, 0o600).await;
     source.set_acl("acl", ACCESS_ACL, false).await;
     source.protect("acl", 1, 0o640).await;
-    source.rename("open/moved", "private/moved").await;
+    source.move_over("open/moved", "private/moved").await;
     tree.delete(name("open/linked"), None).await.unwrap();
     for path in ["chmod", "chown", "acl", "private/moved", "private/linked"] {
         source.write_secret(path).await;
@@ -126,18 +126,18 @@ async fn no_step_of_a_round_shows_bytes_to_a_user_whom_the_source_keeps_out() {
     source.create("closing/new", SECRET, 1, 0o644).await;
     for path in ["replaced", "inheriting/new"] {
         source.create("closing/next", SECRET, 1, 0o640).await;
-        source.rename("closing/next", path).await;
+        source.move_over("closing/next", path).await;
     }
     source.create_directory("closing/next", 0o750).await;
     source.create("closing/next/new", SECRET, 1, 0o644).await;
-    source.rename("closing/next", "inheriting/directory").await;
+    source.move_over("closing/next", "inheriting/directory").await;
 
     // Directories lose their secrets, and then open.
     for path in ["opening/inner/deleted", "private/moving/deleted", "private/deleted"] {
         tree.delete(name(path), None).await.unwrap();
     }
     source.protect("opening", 1, 0o755).await;
-    source.rename("private/moving", "open/moving").await;
+    source.move_over("private/moving", "open/moving").await;
     assert_eq!(source.exposed_secrets().await, [""; 0]);
 
     // The round sends further requests only while it is polled, so this sees each of its steps.

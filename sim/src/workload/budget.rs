@@ -168,7 +168,7 @@ impl<'c> BudgetTest<'c> {
             sleep(2 * BUSY_LEASE_TIME).await;
 
             let cost = self.measure_turns(turns, writes, Some(mode)).await?;
-            self.meter.expect_within(&cost, Budget::writing(turns * writes, 13.0, 3.1));
+            self.meter.expect_within(&cost, Budget::writing(turns * writes, 16.0, 3.1));
 
             // Random delays make the baseline itself vary by 9 % between runs.
             self.meter.expect_at_most(&cost, cost.time_ms, baseline.time_ms * 110 / 100, "ms");

@@ -44,7 +44,9 @@ impl BudgetTest<'_> {
         let writes = mounts.iter().zip(0..).map(|(mount, number)| write_own_files(mount, number));
         let writing = async { try_join_all(writes).await.map(drop) };
         let cost = self.meter.measure("all mounts write", writing.boxed_local()).await?;
-        self.meter.expect_within(&cost, Budget::writing(mounts.len(), 42.0, 27.0));
+        // All mounts have just changed the parent of their directories, so each path costs a call.
+        let calls = 42.0 + (BURST_FILES + 2) as f64;
+        self.meter.expect_within(&cost, Budget::writing(mounts.len(), calls, 27.0));
 
         sleep(REST_TIME).await;
         let rest = sleep(Duration::from_secs(IDLE_SECONDS)).map(Ok);

@@ -6,7 +6,8 @@ use dfs_core::types::name::FileName;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    Commit, CommitTarget, Expect, FileAttributes, FileInfo, RequestKey, ShowTime, UploadedBytes,
+    Commit, CommitTarget, Expect, FileAttributes, FileInfo, NewInode, RequestKey, ShowTime,
+    UploadedBytes,
 };
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use dfs_transport::exchange::CallError;
@@ -51,7 +52,7 @@ impl TestPeer {
         self.peers.call(to, ConnectionClass::Control, request, deadline()).await
     }
 
-    /// Commits a new file of `size` bytes. An empty one needs no upload.
+    /// Commits a new file of `size` bytes. A file with an upload gets one replica.
     pub async fn create(
         &self,
         to: &Destination,
@@ -72,7 +73,9 @@ impl TestPeer {
             session: None,
         };
 
-        let target = CommitTarget::Path(name.into(), FileAttributes::from(time).into());
+        let replication = upload.is_some().then_some(1);
+        let new_inode = NewInode { replication, ..FileAttributes::from(time).into() };
+        let target = CommitTarget::Path(name.into(), new_inode);
         let commit = Commit { upload, ..Commit::whole(target, Expect::Absent, size) };
         self.call(to, &key.of(commit)).await.expect("a file").file
     }

@@ -130,7 +130,9 @@ fn appended_bytes_have_as_many_copies_as_the_file() {
     let upload = machine
         .create(CreateBlob { replication: Some(2), ..append_request(7, "two") }, &[1, 2])
         .unwrap();
-    let file = machine.commit(finished_upload(upload.blob, 7, 0, Vec::new())).unwrap();
+    let target = CommitTarget::Path(path("two"), NewInode { replication: Some(2), ..new_inode() });
+    let commit = machine.commit_of(finished_upload(upload.blob, 7, 0, Vec::new()));
+    let file = machine.once(Commit { target, ..commit }).unwrap().file;
     assert_eq!(file.replication, 2);
 
     // Later uploads to `two` inherit its two replicas. A new file gets the default of three.

@@ -3,7 +3,7 @@
 //! A handle *produces* a file if it has created or truncated it, or continues one that a dead writer
 //! has left. Commits are [unfinished](dfs_core::wire::metadata::Commit::is_unfinished) until an
 //! `fsync`, or the last `close` of the last such handle. That call's own commit finishes the file.
-//! A rename or link also finishes a file that no handle produces.
+//! A rename or link also finishes a file whose producer in this mount was killed, or has failed.
 //!
 //! A file in a bucket with versioning is a [`Draft`](super::Draft) instead, which the same calls
 //! publish.
@@ -39,6 +39,9 @@ enum CompletionGoal {
 pub struct Completion {
     producers: BTreeMap<WriterId, ProducerState>,
     last_writer: WriterId,
+    /// True if this mount's last producer was interrupted. Otherwise an unfinished file without a
+    /// producer may still have one in another mount.
+    is_interrupted: bool,
     goal: CompletionGoal,
 }
 
@@ -50,6 +53,7 @@ impl Completion {
 
     fn activate(&mut self, writer: WriterId) {
         self.producers.insert(writer, ProducerState::Active);
+        self.is_interrupted = false;
         self.goal = CompletionGoal::Keep;
     }
 
@@ -64,6 +68,7 @@ impl Completion {
 
     /// Records a commit. An unfinished one may be the reply to a try from before the last `close`.
     pub(super) fn handle_stored(&mut self, is_unfinished: bool) {
+        self.is_interrupted &= is_unfinished;
         if !is_unfinished || self.goal == CompletionGoal::Withhold {
             self.goal = CompletionGoal::Keep;
         }
@@ -101,9 +106,13 @@ impl CommitPlanner<'_> {
             && !self.has_changes()
     }
 
-    /// Returns true for an abandoned file that has a name, and that the mount's user may write to.
+    /// Returns true for a named file that a program of this mount has abandoned, if the mount's user
+    /// may write to it.
     pub fn can_finish_abandoned(&self) -> bool {
-        self.is_abandoned() && !self.links.is_nameless() && self.write_refusal().is_none()
+        self.completion.is_interrupted
+            && self.is_abandoned()
+            && !self.links.is_nameless()
+            && self.write_refusal().is_none()
     }
 
     /// Returns true if the file is unfinished, and no handle of this mount produces it.
@@ -142,6 +151,7 @@ impl Editor<'_> {
         }
 
         self.completion.producers.insert(writer, ProducerState::Paused);
+        self.completion.is_interrupted = true;
         if self.has_changes() {
             self.completion.goal = CompletionGoal::Withhold;
         }

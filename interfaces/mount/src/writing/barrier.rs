@@ -1,7 +1,7 @@
 //! Stores the writes to open files for a call that names none of these files.
 //!
-//! A new version in a versioned bucket is durable only once it is published. So a removal skips it,
-//! and `fsync` on a directory publishes it.
+//! New versions in a versioned bucket are skipped: only their own `fsync` or `close` publishes
+//! them.
 
 use super::Writing;
 use crate::entry_name::EntryName;
@@ -90,18 +90,15 @@ impl Writing {
 
     /// Stores the files below a directory and its queued changes, for `fsync` on the directory.
     ///
-    /// A failure does not keep the other files from being stored. Unfinished files stay so: they are
-    /// durable anyway, and the caller may be a database that knows nothing of them.
+    /// A failure does not keep the other files from being stored. Unfinished files stay so, because
+    /// the caller may be a database that knows nothing of them.
     pub async fn synchronise_directory(&self, directory: &Inode) -> Result<(), Errno> {
         let mut inodes = self.losses.changed_files();
         let open_files = self.kernel.open_files().into_iter().map(|file| Arc::clone(&file.inode));
         inodes.extend(open_files.filter(|inode| {
             !inode.has_changes() && self.context.queue.is_queued(inode.cluster_id())
         }));
-        inodes.retain(|inode| {
-            let is_nameless = inode.state.lock().links().is_nameless();
-            !is_nameless && self.may_be_below(inode, directory.id)
-        });
+        inodes.retain(|inode| is_seen_by_others(inode) && self.may_be_below(inode, directory.id));
 
         let mut outcome = Ok(());
         for inode in &inodes {

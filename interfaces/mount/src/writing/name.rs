@@ -327,7 +327,7 @@ impl Writing {
 
     /// Writes back a file before it is linked or renamed, and returns its write lock.
     ///
-    /// A new name publishes a file, so this finishes one that no handle here still produces.
+    /// A new name publishes a file, so this finishes one that a program of this mount has abandoned.
     ///
     /// Fails if changes were lost meanwhile, or with `EPERM` if it is being written in a versioned
     /// bucket.

@@ -70,11 +70,11 @@ if "versions" not in sys.argv[1]:
 os.close(descriptor)
 expect("retried", b"new")
 
-# `fsync` of a directory publishes a file only if it could not be durable otherwise.
+# `fsync` of a directory finishes no file, because any program may call it.
 descriptor = begin("synced")
 os.write(descriptor, b"new")
 os.fsync(os.open(".", os.O_RDONLY))
-expect("synced", b"new" if "versions" in sys.argv[1] else b"old")
+expect("synced", b"old")
 os.close(descriptor)
 
 # A rename or link finishes a killed writer's file.

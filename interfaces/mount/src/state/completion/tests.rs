@@ -107,3 +107,18 @@ fn a_rewrite_waits_for_an_earlier_writer_only_if_that_has_written_since() {
         assert_eq!(state.plan().is_unfinished(), writes_again);
     }
 }
+
+#[test]
+fn only_a_file_whose_writer_was_interrupted_in_this_mount_counts_as_abandoned() {
+    for is_interrupted in [false, true] {
+        let (mut state, writer) = new_file();
+        if is_interrupted {
+            state.edit().interrupt_file(writer);
+        }
+        assert!(store(&mut state));
+
+        // Without the interruption, this is how another mount sees a file that is being written.
+        state.edit().remove_writer(writer);
+        assert_eq!(state.edit().finish_abandoned(), is_interrupted);
+    }
+}

@@ -110,14 +110,17 @@ async fn a_file_is_not_restored_without_its_private_directory() {
 async fn only_a_restore_that_reaches_an_expired_file_reports_a_gap() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    let tree = client.tree().in_operation(OperationId(1));
     for name in ["p/expired", "p/last", "p/later"] {
         upload(&client, name, 1).await.unwrap();
     }
+
+    // Use a new client after each jump, because the leader refuses requests from long ago.
     for name in ["p/expired", "p/last"] {
-        tree.delete(named(name), None).await.unwrap();
+        let client = cluster.client();
+        client.tree().in_operation(OperationId(1)).delete(named(name), None).await.unwrap();
         cluster.metadata.pass_time(12 * 60 * MINUTE);
     }
+    let client = cluster.client();
     client.tree().delete(named("p/later"), None).await.unwrap();
 
     for gap in [None, Some(TrashGap::Partial)] {

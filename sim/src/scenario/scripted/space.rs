@@ -7,7 +7,7 @@ use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted};
 use crate::cluster::fault::FaultKind::{Crash, OlderDisk, PowerCut};
 use crate::scenario::stage::Nodes::{AllStorage, Holder, Leader, Metadata, Storage};
 use crate::scenario::stage::trash::{
-    expect_restore_gap, expect_trash, expect_trash_times_to_hold, fill_disks,
+    expect_loss_after, expect_trash, expect_trash_times_to_hold, fill_disks,
 };
 use dfs_client::VerificationReport;
 use dfs_core::limit::INVENTORY_PAGE_MAX;
@@ -255,11 +255,7 @@ async fn only_needed_trash_goes(stage: &Stage<'_>) {
     delete_on_nearly_full_disks(stage).await;
     stage.wait(minutes(6)).await;
     expect_trash(stage, &["a", "b", "shared"]).await;
-
-    // The freed files were deleted after `shared`, and before the other two.
-    for gap in [None, None, Some(dfs_client::TrashGap::Later)] {
-        expect_restore_gap(stage, gap).await;
-    }
+    expect_loss_after(stage, &["shared"]).await;
 }
 
 /// Checks that `df` counts the trash of full disks as free, and that this space can be written.

@@ -2,9 +2,9 @@
 
 use super::{Stage, require};
 use crate::check::verdict::AnyError;
+use dfs_client::NameBytes;
 use dfs_client::report::DeletedFileReport;
-use dfs_client::{NameBytes, RestoreScope, TrashGap};
-use dfs_core::wire::metadata::{DeletedFile, ListDeleted};
+use dfs_core::wire::metadata::{DeletedPage, ListDeleted};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -38,13 +38,13 @@ pub async fn expect_trash_times_to_hold(stage: &Stage<'_>, time: Duration) {
             let is_announced =
                 problems.iter().any(|problem| problem.kind().name() == "trash_at_risk");
             let listed_at = Instant::now();
-            for item in trash(stage).await? {
+            for item in trash(stage).await?.files {
                 let left = Duration::from_millis(DeletedFileReport::from(&item).restorable_ms);
                 promises.push((item, listed_at + left));
             }
 
             sleep(LISTING_INTERVAL).await;
-            let items = trash(stage).await?;
+            let items = trash(stage).await?.files;
             for (item, until) in &promises {
                 let name = item.entry.text();
                 let left = until.saturating_duration_since(Instant::now());
@@ -64,7 +64,7 @@ pub async fn expect_trash_times_to_hold(stage: &Stage<'_>, time: Duration) {
 /// Requires that exactly these names can be restored, in name order.
 pub async fn expect_trash(stage: &Stage<'_>, names: &[&str]) {
     let check = async {
-        let items = trash(stage).await?;
+        let items = trash(stage).await?.files;
         let listed_names: Vec<_> = items.iter().map(|item| item.entry.text().to_string()).collect();
         require(listed_names == names, || format!("it holds {listed_names:?}"))
     };
@@ -72,21 +72,23 @@ pub async fn expect_trash(stage: &Stage<'_>, names: &[&str]) {
     stage.step(format_args!("the trash holds {names:?}"), check).await;
 }
 
-/// Undoes the last deletion, and requires that it reports `gap`.
-pub async fn expect_restore_gap(stage: &Stage<'_>, gap: Option<TrashGap>) {
-    let restore = async {
-        let tree = stage.observer().tree();
-        let report =
-            Box::pin(tree.trash().restore_all("", RestoreScope::LastOperation, |_, _| ())).await;
-        require(report.files == 1 && report.gap == gap, || format!("{report:?}"))
+/// Requires that no listed operation has lost items, but a deletion after these `older` names has.
+pub async fn expect_loss_after(stage: &Stage<'_>, older: &[&str]) {
+    let check = async {
+        let DeletedPage { files, losses, .. } = trash(stage).await?;
+        let losses = losses.0.unwrap_or_default();
+        let is_older = |number| losses.deleted.is_some_and(|lost| number < lost.number);
+        let items = files.iter().filter(|item| is_older(item.number));
+        let names: Vec<_> = items.map(|item| item.entry.text().to_string()).collect();
+        require(names == older && losses.operations.is_empty(), || format!("it has {losses:?}"))
     };
 
-    stage.step(format_args!("a restore reports the gap {gap:?}"), restore).await;
+    stage.step(format_args!("the trash reports a loss after {older:?}"), check).await;
 }
 
 /// Returns the first page of the trash.
-async fn trash(stage: &Stage<'_>) -> Result<Vec<DeletedFile>, AnyError> {
+async fn trash(stage: &Stage<'_>) -> Result<DeletedPage, AnyError> {
     let request =
         ListDeleted { prefix: NameBytes::default(), whole_name: false, after: None, limit: 99 };
-    Ok(stage.observer().tree().list_deleted_page(&request).await?.files)
+    Ok(stage.observer().tree().list_deleted_page(&request).await?)
 }

@@ -240,7 +240,7 @@ impl FileSystem {
         self.volume.kernel.drop_unnoticed_stale_pages(inode).await;
 
         drop(request);
-        inode.state.lock().handle_asked(self.caller.thread, Instant::now());
+        inode.state.lock().kernel_mut().handle_asked(self.caller.thread, Instant::now());
         let mut attributes = self.volume.names.finish_attribute_request(inode);
         if self.root.is_unconfirmed(attributes.number) {
             attributes.valid = Duration::ZERO;
@@ -366,7 +366,7 @@ impl FileSystem {
         // The reply may show another machine's appends. During a truncation, the kernel holds back
         // the writes that an invalidation would wait for.
         let attributes = volume.names.attributes(&inode);
-        inode.state.lock().retract_announcement();
+        inode.state.lock().kernel_mut().retract_announcement();
         volume.kernel.handle_reply(&inode, attributes.valid, self.caller.thread);
         if request.size.is_none() {
             let _ = Box::pin(volume.reading.announce_growth(&inode, attributes.size)).await;

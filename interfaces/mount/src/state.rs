@@ -206,6 +206,10 @@ impl InodeState {
         &self.kernel
     }
 
+    pub fn kernel_mut(&mut self) -> &mut KernelView {
+        &mut self.kernel
+    }
+
     pub fn is_directory(&self) -> bool {
         matches!(self.lifecycle, Lifecycle::Directory)
     }
@@ -285,7 +289,7 @@ impl InodeState {
 
         self.freshness.handle_reply(asked_at);
         if matches!(entry, ListEntry::File(info) if self.attributes.is_older_than(info.changed)) {
-            self.handle_remote_change(asked_at);
+            self.kernel.handle_remote_change(asked_at);
         }
 
         let cached_times = self.attributes.times();
@@ -316,7 +320,7 @@ impl InodeState {
             let revision = self.file().map(|file| file.info.revision());
             self.adopt_entry(entry);
             if self.file().map(|file| file.info.revision()) != revision {
-                self.handle_remote_change(now);
+                self.kernel.handle_remote_change(now);
             }
             self.freshness.handle_own_change(now);
         }
@@ -375,7 +379,7 @@ impl InodeState {
         }
 
         self.lifecycle.handle_content(content);
-        self.outdate_pages();
+        self.kernel.outdate_pages();
     }
 
     /// Adopts a file's state after its extents were merged or it was finished, which leaves its

@@ -283,7 +283,7 @@ async fn copy_sparse(
         let origin = WriteOrigin::Call(libc::O_WRONLY);
         files.write(target, in_target(start), files.receive(bytes), origin).await?;
         // These bytes did not pass through the kernel's cache.
-        files.volume.kernel.file(target)?.inode.state.lock().outdate_pages();
+        files.volume.kernel.file(target)?.inode.state.lock().kernel_mut().outdate_pages();
         position = end;
         data_bytes += end - start;
     }

@@ -17,7 +17,7 @@ impl Kernel {
         for inode in inodes {
             let mut state = inode.state.lock();
             state.doubt(now);
-            if state.revoke_attributes() {
+            if state.kernel_mut().revoke_attributes() {
                 cached_numbers.push(inode.number());
             }
         }
@@ -66,9 +66,9 @@ impl Kernel {
     /// That voids the reply for `thread` too, so its `stat` asks again.
     pub async fn fence_old_replies(&self, inode: &Inode, thread: u32) {
         let has_old_reply = self.may_get_old_reply(inode);
-        inode.state.lock().restore_replies(has_old_reply);
+        inode.state.lock().kernel_mut().restore_replies(has_old_reply);
 
-        let is_needed = || inode.state.lock().begin_fence(thread, Instant::now());
+        let is_needed = || inode.state.lock().kernel_mut().begin_fence(thread, Instant::now());
         let Some(kernel) = self.cache.get().filter(|_| is_needed()).cloned() else { return };
 
         // Concurrent lookups share one invalidation. A second could void their next requests.
@@ -76,7 +76,7 @@ impl Kernel {
         if is_needed() {
             let number = inode.number();
             let _ = self.context.world.scope.blocking(move || kernel.drop_attributes(number)).await;
-            inode.state.lock().finish_fence();
+            inode.state.lock().kernel_mut().finish_fence();
         }
     }
 
@@ -91,12 +91,12 @@ impl Kernel {
 
         let number = inode.number();
         let _ = self.context.world.scope.blocking(move || kernel.drop_content(number)).await;
-        inode.state.lock().handle_pages_dropped(generation);
+        inode.state.lock().kernel_mut().handle_pages_dropped(generation);
     }
 
     /// Makes the kernel write back a file's dirty pages, and drop all of them.
     pub async fn drop_cache(&self, inode: &Inode) {
-        inode.state.lock().outdate_pages();
+        inode.state.lock().kernel_mut().outdate_pages();
         self.drop_outdated_cache(inode).await;
     }
 
@@ -140,7 +140,7 @@ impl Kernel {
         for file in self.open_files().iter().filter(|file| file.can_use_pages()) {
             // A flag is returned only if the file needs a job. It stays set while the job runs,
             // which prevents a second one.
-            if let Some(flag) = file.inode.state.lock().poll_drop_job(Instant::now()) {
+            if let Some(flag) = file.inode.state.lock().kernel_mut().poll_drop_job(Instant::now()) {
                 let inode = Arc::clone(&file.inode);
                 jobs.add(flag.set_during(async move { self.drop_outdated_cache(&inode).await }));
             }

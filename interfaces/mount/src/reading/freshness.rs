@@ -90,7 +90,7 @@ impl Reading {
         self.kernel.drop_unnoticed_stale_pages(inode).await;
 
         self.kernel.fence_old_replies(inode, thread).await;
-        inode.state.lock().handle_asked(thread, Instant::now());
+        inode.state.lock().kernel_mut().handle_asked(thread, Instant::now());
         Ok(())
     }
 

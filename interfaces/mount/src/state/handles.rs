@@ -105,7 +105,7 @@ impl InodeState {
     /// Records that no program has a lost lock on this file any more.
     pub fn forget_lost_lock(&mut self) {
         if self.handles.lost_lock.take().is_some_and(|lock| lock.mapped_size.is_some()) {
-            self.outdate_pages();
+            self.kernel.outdate_pages();
         }
     }
 

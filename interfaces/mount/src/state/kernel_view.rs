@@ -154,6 +154,88 @@ impl KernelView {
     pub fn has_outdated_pages(&self) -> bool {
         self.missed_generation().is_some()
     }
+
+    /// Records that the last attributes went into the reply to a change of attributes.
+    ///
+    /// Linux takes a new mtime from that reply without dropping its pages (`fuse_do_setattr`).
+    pub fn retract_announcement(&mut self) {
+        self.announced_generation = self.cached_generation;
+    }
+
+    /// Records that a reply showed a change to this file that the mount did not know.
+    pub fn handle_remote_change(&mut self, now: Instant) {
+        self.remote_change_at = self.shown.map(|_| now);
+        if let Some(replies) = &mut self.unconfirmed {
+            replies.are_outdated = true;
+        }
+    }
+
+    /// Records that a thread is about to get the attributes. Thread 0 is another one each time.
+    pub fn handle_asked(&mut self, thread: u32, now: Instant) {
+        if thread != self.thread || thread == 0 {
+            self.other_asked_at = self.asked_at;
+        }
+        self.thread = thread;
+        self.asked_at = Some(now);
+
+        self.recipient = Some(thread).filter(|thread| *thread != 0);
+        self.unconfirmed.take_if(|replies| replies.thread == Some(thread));
+    }
+
+    /// Records whether a reply from before the inode entered the mount's cache may be unhandled.
+    pub fn restore_replies(&mut self, has_old_reply: bool) {
+        if std::mem::take(&mut self.may_lack_replies) && has_old_reply {
+            self.unconfirmed = Some(UnconfirmedReplies { thread: None, are_outdated: true });
+        }
+    }
+
+    /// Returns true if the kernel may prefer outdated attributes to those in a reply to `thread`.
+    ///
+    /// The caller must then invalidate them. The file counts as contended, so that no further reply
+    /// is cacheable.
+    pub fn begin_fence(&mut self, thread: u32, now: Instant) -> bool {
+        let is_needed = self
+            .unconfirmed
+            .is_some_and(|replies| replies.are_outdated && replies.thread != Some(thread));
+        if is_needed {
+            self.remote_change_at = Some(now);
+            self.asked_at = Some(now);
+            self.other_asked_at = Some(now);
+        }
+        is_needed
+    }
+
+    /// Records that the kernel ignores all replies from before [`KernelView::begin_fence`].
+    pub fn finish_fence(&mut self) {
+        self.unconfirmed = None;
+    }
+
+    /// Marks the kernel's attributes as expired.
+    ///
+    /// Returns true if the kernel got any since the last call, or if an outdated reply may be on its
+    /// way. The caller must then make the kernel drop them. Their age does not matter, because the
+    /// kernel's timer starts only when the thread that asked runs again.
+    pub fn revoke_attributes(&mut self) -> bool {
+        self.attributes_valid_until.take().is_some() || self.awaits_reply()
+    }
+
+    /// Marks the kernel's pages as outdated.
+    pub fn outdate_pages(&mut self) {
+        self.content_generation += 1;
+    }
+
+    /// Records that the kernel has dropped all pages from before `generation`.
+    pub fn handle_pages_dropped(&mut self, generation: u64) {
+        self.cached_generation = self.cached_generation.max(generation);
+    }
+
+    /// Checks whether a background job should now invalidate the kernel's outdated pages.
+    ///
+    /// If so, returns the flag that the caller must set while that job runs.
+    pub fn poll_drop_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
+        let is_due = self.has_outdated_pages() && self.is_idle(now) && !self.drop_job.is_set();
+        is_due.then_some(&mut self.drop_job)
+    }
 }
 
 impl InodeState {
@@ -182,13 +264,6 @@ impl InodeState {
         self.kernel.attributes_valid_until = Some(now + 2 * CACHE_TIME);
     }
 
-    /// Records that the last attributes went into the reply to a change of attributes.
-    ///
-    /// Linux takes a new mtime from that reply without dropping its pages (`fuse_do_setattr`).
-    pub fn retract_announcement(&mut self) {
-        self.kernel.announced_generation = self.kernel.cached_generation;
-    }
-
     /// Lets the kernel keep its pages from before this inode's eviction, if they are still current.
     pub fn restore_pages(&mut self, revision: Revision) {
         if self.shown().clean_revision() == Some(revision) {
@@ -200,58 +275,9 @@ impl InodeState {
     ///
     /// The next read then reaches the mount, bypasses its block cache, and reports the error.
     pub fn distrust_pages(&mut self) {
-        self.outdate_pages();
+        self.kernel.outdate_pages();
         self.kernel.has_read = false;
         self.access.forget_read_right();
-    }
-
-    /// Records that a reply showed a change to this file that the mount did not know.
-    pub fn handle_remote_change(&mut self, now: Instant) {
-        self.kernel.remote_change_at = self.kernel.shown.map(|_| now);
-        if let Some(replies) = &mut self.kernel.unconfirmed {
-            replies.are_outdated = true;
-        }
-    }
-
-    /// Records that a thread is about to get the attributes. Thread 0 is another one each time.
-    pub fn handle_asked(&mut self, thread: u32, now: Instant) {
-        if thread != self.kernel.thread || thread == 0 {
-            self.kernel.other_asked_at = self.kernel.asked_at;
-        }
-        self.kernel.thread = thread;
-        self.kernel.asked_at = Some(now);
-
-        self.kernel.recipient = Some(thread).filter(|thread| *thread != 0);
-        self.kernel.unconfirmed.take_if(|replies| replies.thread == Some(thread));
-    }
-
-    /// Records whether a reply from before the inode entered the mount's cache may be unhandled.
-    pub fn restore_replies(&mut self, has_old_reply: bool) {
-        if std::mem::take(&mut self.kernel.may_lack_replies) && has_old_reply {
-            self.kernel.unconfirmed = Some(UnconfirmedReplies { thread: None, are_outdated: true });
-        }
-    }
-
-    /// Returns true if the kernel may prefer outdated attributes to those in a reply to `thread`.
-    ///
-    /// The caller must then invalidate them. The file counts as contended, so that no further reply
-    /// is cacheable.
-    pub fn begin_fence(&mut self, thread: u32, now: Instant) -> bool {
-        let is_needed = self
-            .kernel
-            .unconfirmed
-            .is_some_and(|replies| replies.are_outdated && replies.thread != Some(thread));
-        if is_needed {
-            self.kernel.remote_change_at = Some(now);
-            self.kernel.asked_at = Some(now);
-            self.kernel.other_asked_at = Some(now);
-        }
-        is_needed
-    }
-
-    /// Records that the kernel ignores all replies from before [`InodeState::begin_fence`].
-    pub fn finish_fence(&mut self) {
-        self.kernel.unconfirmed = None;
     }
 
     /// Records a read by the kernel, which may now have the file's pages in its cache.
@@ -264,35 +290,6 @@ impl InodeState {
     /// Records that the kernel may briefly find this file without a lookup.
     pub fn handle_kernel_lease(&mut self, now: Instant) {
         self.kernel.name_cached_until = Some(now + KERNEL_LEASE_MAX);
-    }
-
-    /// Marks the kernel's attributes as expired.
-    ///
-    /// Returns true if the kernel got any since the last call, or if an outdated reply may be on its
-    /// way. The caller must then make the kernel drop them. Their age does not matter, because the
-    /// kernel's timer starts only when the thread that asked runs again.
-    pub fn revoke_attributes(&mut self) -> bool {
-        self.kernel.attributes_valid_until.take().is_some() || self.kernel.awaits_reply()
-    }
-
-    /// Marks the kernel's pages as outdated.
-    pub fn outdate_pages(&mut self) {
-        self.kernel.content_generation += 1;
-    }
-
-    /// Records that the kernel has dropped all pages from before `generation`.
-    pub fn handle_pages_dropped(&mut self, generation: u64) {
-        self.kernel.cached_generation = self.kernel.cached_generation.max(generation);
-    }
-
-    /// Checks whether a background job should now invalidate the kernel's outdated pages.
-    ///
-    /// If so, returns the flag that the caller must set while that job runs.
-    pub fn poll_drop_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
-        let is_due = self.kernel.has_outdated_pages()
-            && self.kernel.is_idle(now)
-            && !self.kernel.drop_job.is_set();
-        is_due.then_some(&mut self.kernel.drop_job)
     }
 }
 

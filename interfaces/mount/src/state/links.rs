@@ -134,7 +134,7 @@ impl InodeState {
     /// Handles a reply that the cluster no longer has the inode.
     pub(super) fn handle_gone(&mut self, asked_at: Instant) {
         if !self.links.is_gone {
-            self.outdate_pages();
+            self.kernel.outdate_pages();
         }
         self.links.is_gone = true;
         self.expire(asked_at);

@@ -73,7 +73,7 @@ impl CommitTracker<'_> {
     pub fn reset_to_stored(&mut self, now: Instant) {
         self.clear_pending();
         self.completion.handle_dropped();
-        self.outdate_pages();
+        self.kernel.outdate_pages();
         // The dropped bytes no longer count against a nearly full quota.
         self.space.expire_if_scarce(now);
         self.expire(now);

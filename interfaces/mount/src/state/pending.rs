@@ -255,7 +255,7 @@ impl Editor<'_> {
         // The kernel's page cache is wrong if the write bypassed it, or landed at another offset
         // than the kernel expects.
         if is_direct || range.start != kernel_offset {
-            self.outdate_pages();
+            self.kernel.outdate_pages();
         }
 
         // Note whether more of this append may follow, so that a write-back does not cut it in two.

@@ -149,9 +149,9 @@ impl CommitTracker<'_> {
         let is_expected =
             previous == self.file().map(|base| base.info.revision()) && file.size == self.size();
         if !is_expected {
-            self.outdate_pages();
+            self.kernel.outdate_pages();
             if self.lifecycle.is_shared() {
-                self.handle_remote_change(now);
+                self.kernel.handle_remote_change(now);
             }
         }
         self.0.write_back.handle_stored(&self.0.pending, now);

@@ -446,16 +446,16 @@ fn a_reply_from_before_a_remote_change_is_fenced_before_another_thread_gets_one(
 
     for (second_thread, is_contended) in [(7, false), (8, true)] {
         let (mut state, start) = stored_file();
-        state.handle_asked(7, start);
+        state.kernel.handle_asked(7, start);
         let cache_time = show(&mut state, start);
-        assert!(!state.begin_fence(second_thread, start));
+        assert!(!state.kernel.begin_fence(second_thread, start));
 
         // The first thread may be stalled for any time.
         let now = start + 10 * CONTENTION_TIME;
         state.handle_found(Some(&file(11, 101)), now);
-        assert_eq!(state.begin_fence(second_thread, now), is_contended);
-        state.finish_fence();
-        state.handle_asked(second_thread, now);
+        assert_eq!(state.kernel.begin_fence(second_thread, now), is_contended);
+        state.kernel.finish_fence();
+        state.kernel.handle_asked(second_thread, now);
         assert_eq!(show(&mut state, now).is_zero(), is_contended);
         assert!(!state.kernel.can_keep_pages());
 
@@ -464,7 +464,7 @@ fn a_reply_from_before_a_remote_change_is_fenced_before_another_thread_gets_one(
         assert_eq!(state.shown().has_unnoticed_stale_pages(now), !is_contended);
 
         // It keeps them if only a new mtime came, in the reply to a `chmod`.
-        state.retract_announcement();
+        state.kernel.retract_announcement();
         assert!(state.shown().has_unnoticed_stale_pages(now));
 
         // The kernel caches the attributes again once the changes have ended.

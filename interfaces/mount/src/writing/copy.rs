@@ -137,7 +137,7 @@ impl Writing {
         state.commits().handle_stored(committed, now);
         // Outdate the kernel's pages, because it does not drop them itself if the caller was
         // interrupted.
-        state.outdate_pages();
+        state.kernel_mut().outdate_pages();
         Ok(())
     }
 }

@@ -135,7 +135,7 @@ impl PendingCommit<'_> {
                 }
                 self.check_late_changes(&file).await?;
                 self.inode.state.lock().commits().handle_conflict(file);
-                self.inode.state.lock().handle_remote_change(Instant::now());
+                self.inode.state.lock().kernel_mut().handle_remote_change(Instant::now());
                 Ok(())
             }
             Some(ListEntry::Directory(_)) => Err(Errno::ISDIR),

@@ -123,7 +123,7 @@ impl Volume {
         losses.rescue_stopped_subqueues().await;
 
         tokio::join!(biased; context.leases.end(), context.session.end(&context.client));
-        self.writing.withdraw_write_report().await;
+        self.writing.reporter.withdraw().await;
         merges.finish_merges().await;
 
         let changes = losses.dropped_count();

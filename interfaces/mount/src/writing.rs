@@ -59,9 +59,9 @@ use operation::OperationTable;
 use parking_lot::Mutex;
 use space::Space;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use tokio::time::Instant;
 use write_back::WriteBack;
+use write_report::WriteReporter;
 
 /// Changes files, attributes and names.
 pub struct Writing {
@@ -73,8 +73,7 @@ pub struct Writing {
     pub deferred: Arc<DeferredChanges>,
     pub merges: Arc<Merges>,
     pub write_back: Arc<WriteBack>,
-    /// True if the leader may list this mount as a writer of a mirror's source.
-    is_listed_as_writer: AtomicBool,
+    pub reporter: Arc<WriteReporter>,
     operations: Mutex<OperationTable>,
 }
 
@@ -90,6 +89,7 @@ impl Writing {
         let deferred = DeferredChanges::new(context, names, &space, &losses);
         let merges = Merges::new(context);
         let write_back = WriteBack::new(context, names, &space, &losses, &deferred, &merges);
+        let reporter = WriteReporter::new(context, kernel, &losses);
 
         Arc::new(Writing {
             context: Arc::clone(context),
@@ -100,7 +100,7 @@ impl Writing {
             deferred,
             merges,
             write_back,
-            is_listed_as_writer: false.into(),
+            reporter,
             operations: Mutex::default(),
         })
     }

@@ -42,7 +42,7 @@ fn tree(volume: &Arc<Volume>) -> Tree {
             volume.reading.clone().watch_read_files().boxed()
         }),
         child(TaskName::ClaimRetry, |volume| volume.locks.clone().settle_regularly().boxed()),
-        child(TaskName::WriteReport, |volume| volume.writing.clone().report_writes().boxed()),
+        child(TaskName::WriteReport, |volume| volume.writing.reporter.clone().run().boxed()),
         child(TaskName::MountTimer, |volume| timer::run(volume).boxed()),
     ];
     Tree { name: "mount", strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children }

@@ -3,14 +3,16 @@
 //!
 //! No call waits for a report, and writing for less than one interval causes none.
 
-use super::Writing;
+use super::losses::Losses;
+use crate::context::Context;
+use crate::kernel::Kernel;
 use crate::limit::CACHE_TIME;
 use crate::state::Naming;
 use dfs_client::InodeId;
 use dfs_core::limit::WRITE_REPORT_INTERVAL_MS;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -22,9 +24,31 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failed report, and between reports to a cluster without mirrors.
 const QUIET_INTERVAL: Duration = Duration::from_secs(10);
 
-impl Writing {
+/// Reports this mount's writes to the leader.
+pub struct WriteReporter {
+    context: Arc<Context>,
+    kernel: Arc<Kernel>,
+    losses: Arc<Losses>,
+    /// True if the leader may list this mount as a writer of a mirror's source.
+    is_listed: AtomicBool,
+}
+
+impl WriteReporter {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        kernel: &Arc<Kernel>,
+        losses: &Arc<Losses>,
+    ) -> Arc<WriteReporter> {
+        Arc::new(WriteReporter {
+            context: Arc::clone(context),
+            kernel: Arc::clone(kernel),
+            losses: Arc::clone(losses),
+            is_listed: false.into(),
+        })
+    }
+
     /// Reports the files that are being written, once two checks in a row have found some.
-    pub async fn report_writes(self: Arc<Self>) -> ! {
+    pub async fn run(self: Arc<Self>) -> ! {
         let mut was_writing = false;
         let mut last_report: Vec<InodeId> = Vec::new();
         let mut reported_at = Instant::now();
@@ -32,7 +56,7 @@ impl Writing {
         loop {
             sleep(CHECK_INTERVAL).await;
             let files = self.files_being_written();
-            let is_listed = self.is_listed_as_writer.load(Ordering::Relaxed);
+            let is_listed = self.is_listed.load(Ordering::Relaxed);
             let is_needed = is_listed || (was_writing && !files.is_empty());
             let report: Vec<InodeId> = files.iter().copied().collect();
             was_writing = !files.is_empty();
@@ -51,7 +75,7 @@ impl Writing {
             {
                 Ok(has_mirrors) => {
                     let is_listed = has_mirrors && !report.is_empty();
-                    self.is_listed_as_writer.store(is_listed, Ordering::Relaxed);
+                    self.is_listed.store(is_listed, Ordering::Relaxed);
                     last_report = report;
                     reported_at = Instant::now();
 
@@ -67,8 +91,8 @@ impl Writing {
     }
 
     /// Withdraws the last report when the mount stops. If that fails, the report expires.
-    pub async fn withdraw_write_report(&self) {
-        if self.is_listed_as_writer.load(Ordering::Relaxed) {
+    pub async fn withdraw(&self) {
+        if self.is_listed.load(Ordering::Relaxed) {
             let request = self
                 .context
                 .client

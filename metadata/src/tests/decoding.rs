@@ -209,7 +209,7 @@ fn every_pair_of_the_state_belongs_to_a_table() {
         assert!(inspect::record(&longer_key, value).is_err(), "{description}");
     }
 
-    assert_eq!(kinds.len(), 42, "{kinds:?}");
+    assert_eq!(kinds.len(), 43, "{kinds:?}");
     // Table numbers from `ENGINE_TABLES` on belong to Raft and are skipped. An unused lower number
     // is an error.
     assert_eq!(inspect::record(&[ENGINE_TABLES], b"anything"), Ok(None));

@@ -105,7 +105,8 @@ fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     reclaim(&mut machine, u64::MAX);
 
     // Apart from bookkeeping and the root directory, the state has the same keys as at the start.
-    let bookkeeping_tables = [REQUESTS.number(), REQUEST_ORDER.number(), QUEUE_BOUNDS.number()];
+    let bookkeeping_tables =
+        [REQUESTS.number(), REQUEST_ORDER.number(), QUEUE_BOUNDS.number(), TRASH_LOSSES.number()];
     machine.state.pairs.retain(|key, _| {
         !bookkeeping_tables.contains(&key[0])
             && key[..] != COUNTERS.encode(&())

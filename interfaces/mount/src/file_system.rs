@@ -2,6 +2,7 @@
 //! handles.
 
 mod content;
+mod direct_write;
 mod lock;
 mod root;
 
@@ -358,10 +359,16 @@ impl FileSystem {
             }
         }
 
-        volume
-            .writing
-            .set_attributes(&inode, update, request.size, file.as_deref(), user, requester)
-            .await?;
+        let is_admitted = match file.as_deref().zip(request.size) {
+            Some((file, size)) => Box::pin(self.admit_truncation(file, size)).await?,
+            None => true,
+        };
+        if is_admitted {
+            volume
+                .writing
+                .set_attributes(&inode, update, request.size, file.as_deref(), user, requester)
+                .await?;
+        }
 
         // The reply may show another machine's appends. During a truncation, the kernel holds back
         // the writes that an invalidation would wait for.

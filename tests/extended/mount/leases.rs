@@ -126,6 +126,13 @@ fn a_direct_read_sees_all_that_was_stored_before_it() {
 }
 
 #[test]
+fn queued_direct_writes_are_stored_and_in_order() {
+    needs!("python3");
+    let first = Mounted::shared();
+    first.run_python(&first.mount_again(&[]), "extended/mount/leases/queued_io.py");
+}
+
+#[test]
 fn a_frozen_mount_delays_a_writer_briefly_and_then_sees_its_change() {
     needs!();
     let first = Mounted::new(Cluster::start(1, 1), &[]);

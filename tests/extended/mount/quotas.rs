@@ -65,6 +65,13 @@ fn a_large_write_stops_at_a_quota_and_its_count_is_true() {
     mount.run_python(&mount, "extended/mount/quotas/short_write.py");
 }
 
+#[test]
+fn a_failed_direct_write_leaves_the_data_of_other_machines() {
+    needs!("python3");
+    let first = Mounted::shared();
+    first.run_python(&first.mount_again(&[]), "extended/mount/quotas/failed_direct_write.py");
+}
+
 /// Once a buffered write is lost, its file descriptor keeps failing until it is closed.
 ///
 /// A second mount uses up the quota after the first has buffered a write.

@@ -76,16 +76,12 @@ impl FileSystem {
             .await
             .inspect_err(record_failure)?;
 
-        // Honour `O_DSYNC` and drop stale pages after a direct write. For cached writes, the kernel
-        // takes care of both.
-        if file.is_direct
-            && let WriteOrigin::Call(flags) = origin
-        {
-            if flags & libc::O_DSYNC != 0 {
-                self.volume.writing.synchronise(&file).await.inspect_err(record_failure)?;
-            } else {
-                self.volume.kernel.update_cache(&file).await;
-            }
+        // The kernel sends no fsync after a queued direct write, and leaves the pages of a direct
+        // handle alone. For cached writes, it takes care of both.
+        if file.direct_flags(origin).is_some_and(|flags| flags & libc::O_DSYNC != 0) {
+            self.volume.writing.synchronise(&file).await.inspect_err(record_failure)?;
+        } else if file.is_direct && origin != WriteOrigin::Mapping {
+            self.volume.kernel.update_cache(&file).await;
         }
 
         Ok(())

@@ -30,8 +30,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The most background requests, such as read-ahead, that the kernel may have in flight.
-const BACKGROUND_REQUESTS_MAX: u16 = 64;
+/// The most background requests that the kernel may have in flight: read-ahead and direct I/O.
+///
+/// They are shared by all files, so one guest's stalled queue of 128 must not use them up.
+const BACKGROUND_REQUESTS_MAX: u16 = 256;
 
 fn inode(number: INodeNo) -> InodeNumber {
     InodeNumber(number.0)
@@ -91,8 +93,10 @@ impl Filesystem for KernelRequests {
         }
 
         // `FUSE_HANDLE_KILLPRIV_V2` stops the kernel from asking for file capabilities before each
-        // write. In return, the mount must clear set-ID bits itself.
+        // write. In return, the mount must clear set-ID bits itself. `FUSE_ASYNC_DIO` lets a queue of
+        // direct requests arrive at once. In return, the mount must honour `O_DSYNC` itself.
         let optional_flags = InitFlags::FUSE_HANDLE_KILLPRIV_V2
+            | InitFlags::FUSE_ASYNC_DIO
             | InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_CACHE_SYMLINKS
             | InitFlags::FUSE_EXPORT_SUPPORT
@@ -103,10 +107,6 @@ impl Filesystem for KernelRequests {
         config.add_capabilities(flags).map_err(|_| io::ErrorKind::Unsupported)?;
         let can_map_direct_files = flags.contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP);
         self.startup.can_map_direct_files.store(can_map_direct_files, Ordering::Relaxed);
-
-        // With this flag, the parts of a large direct write arrive at once and in any order. One
-        // part could then fail while later ones are stored.
-        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
 
         let _ = config.set_max_write(REQUEST_BYTES_MAX as u32);
         let _ = config.set_max_background(BACKGROUND_REQUESTS_MAX);
@@ -422,8 +422,11 @@ impl Filesystem for KernelRequests {
         let caller = Caller { process, thread, clears_set_id, ..caller_of(request) };
         self.serve_thread(thread, reply, async move |files| {
             let files = files.called_by(caller);
-            set_id::before_change(&files, inode(number)).await?;
-            files.write(handle_number(handle), offset, bytes, origin).await.map(|()| length)
+            let steps = async {
+                set_id::before_change(&files, inode(number)).await?;
+                files.write(handle_number(handle), offset, bytes, origin).await
+            };
+            files.run_write(handle_number(handle), origin, steps).await.map(|()| length)
         });
     }
 

@@ -2,11 +2,12 @@
 
 use super::Kernel;
 use crate::inode::Inode;
+use crate::interface::WriteOrigin;
 use crate::limit::{CACHE_TIME, REQUEST_BYTES_MAX};
 use crate::state::{InodeState, WriterId};
 use dfs_client::{FileReader, SubqueueId, TransferMemory};
 use dfs_core::types::id::History;
-use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_RDONLY, O_RDWR, O_TRUNC, O_WRONLY};
+use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_DIRECT, O_RDONLY, O_RDWR, O_TRUNC, O_WRONLY};
 use rustix::io::Errno;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,6 +33,11 @@ pub struct OpenFile {
     pub is_mapped: AtomicBool,
     /// True if its subqueue has dropped changes that were made under a lock. The next unlock fails.
     pub has_loss_under_lock: AtomicBool,
+    /// True from the failure of a direct write until the next truncation through this handle.
+    pub has_failed_write: AtomicBool,
+    /// Keeps the parts of a direct append in order.
+    pub append_turn: tokio::sync::Mutex<()>,
+    pub opened_at: Instant,
     /// The process that opened the file.
     pub opener: u32,
     /// The subqueue of the program that opened the file. It orders the changes through this handle.
@@ -74,6 +80,9 @@ impl OpenFile {
             is_direct,
             is_mapped: false.into(),
             has_loss_under_lock: false.into(),
+            has_failed_write: false.into(),
+            append_turn: Default::default(),
+            opened_at: Instant::now(),
             opener: 0,
             subqueue,
             losses: state.loss_count(),
@@ -86,6 +95,12 @@ impl OpenFile {
     /// Returns true if a program can use the kernel's cached pages through this handle.
     pub fn can_use_pages(&self) -> bool {
         !self.is_direct || self.can_map
+    }
+
+    /// Returns the flags of a write through this handle if it bypasses the kernel's cache.
+    pub fn direct_flags(&self, origin: WriteOrigin) -> Option<i32> {
+        let WriteOrigin::Call(flags) = origin else { return None };
+        (self.is_direct || flags & O_DIRECT != 0).then_some(flags)
     }
 
     /// Fails if changes to the file were lost while this handle was open.

@@ -98,6 +98,11 @@ impl KernelView {
         self.has_read && self.remote_change_at.is_some()
     }
 
+    /// Returns true if the mount has found a change by another machine since `time`.
+    pub fn has_remote_change(&self, time: Instant) -> bool {
+        self.remote_change_at >= Some(time)
+    }
+
     /// Returns true if `open` may let the kernel keep its pages.
     pub fn can_keep_pages(&self) -> bool {
         !self.may_have_older_pages && !self.has_outdated_pages()

@@ -4,7 +4,7 @@ use super::meter::Budget;
 use super::{BudgetTest, MAIN_THREAD, default_settings, ensure};
 use crate::check::verdict::Verdict;
 use crate::workload::mount::{Access, Kernel};
-use futures_util::future::{FutureExt, try_join_all};
+use futures_util::future::{FutureExt, TryFutureExt, try_join_all};
 use std::cell::Cell;
 
 const PATH: &str = "/image";
@@ -15,6 +15,8 @@ const RECORD_DISTANCE: u64 = 64 * 1024;
 const THREADS: u64 = 8;
 /// The reads or writes of each thread in one workload.
 const TURNS: u64 = 50;
+/// The number of requests in a guest's queue.
+const QUEUE: u64 = 16;
 const WRITE_REQUESTS: [&str; 4] = ["change_batch", "commit", "prepare_blob", "show_space"];
 
 impl BudgetTest<'_> {
@@ -42,6 +44,8 @@ impl BudgetTest<'_> {
         let write_calls: u64 = WRITE_REQUESTS.iter().map(|name| cost.count(name)).sum();
         self.meter.expect_within(&cost, Budget { calls: write_calls + 5, entries: None });
 
+        self.use_queue(&mount, &values).await?;
+
         // A commit of the first mount ends the second one's map.
         let file = thread.open(PATH, Access::UPDATE).await?;
         for record in (0..RECORDS).step_by(7) {
@@ -53,6 +57,43 @@ impl BudgetTest<'_> {
 
         self.unmount(&[writer, mount]).await;
         Ok(())
+    }
+
+    /// Sends a queue of direct requests through one handle, as a guest does.
+    async fn use_queue(&self, mount: &Kernel, values: &[Cell<u64>]) -> Verdict {
+        let thread = mount.thread(MAIN_THREAD);
+        let access = Access(libc::O_RDWR | libc::O_DIRECT | libc::O_DSYNC);
+        let open_file = thread.open(PATH, access).await?;
+        let file = &open_file;
+        let queue = |first: u64| (first..first + QUEUE).map(|index| index * 997 % RECORDS);
+        let read = async |record: u64| {
+            let offset = record * RECORD_DISTANCE;
+            let bytes = file.read_directly(offset..offset + 8).await?;
+            let is_right = bytes[..] == values[record as usize].get().to_le_bytes();
+            ensure(is_right, || format!("record {record} is {bytes:?}"))
+        };
+
+        let one_by_one = async {
+            for record in queue(0) {
+                read(record).await?;
+            }
+            Ok(())
+        };
+        let serial = self.meter.measure("single reads", one_by_one.boxed_local()).await?;
+        let at_once = try_join_all(queue(QUEUE).map(read)).map_ok(drop);
+        let cost = self.meter.measure("queued reads", at_once.boxed_local()).await?;
+        self.meter.expect_at_most(&cost, cost.time_ms, serial.time_ms / 3, "ms");
+
+        // The first write commits alone, and the others share the next commit.
+        let writes = queue(0).map(|record| async move {
+            values[record as usize].set(0);
+            Verdict::Ok(file.write(record * RECORD_DISTANCE, &[0; 8]).await?)
+        });
+        let at_once = try_join_all(writes).map_ok(drop);
+        let cost = self.meter.measure("queued synced writes", at_once.boxed_local()).await?;
+        let commits = cost.count("commit") + cost.count("change_batch");
+        ensure((1..=2).contains(&commits), || format!("{commits} commits in {cost}"))?;
+        Ok(open_file.close().await?)
     }
 }
 

@@ -1,0 +1,62 @@
+//! Makes up for what Linux does around a write that bypasses its page cache (`fuse_direct_IO`).
+//!
+//! It may send all parts of a large write at once. And if a write beyond the end fails, it
+//! truncates the file to the size that it has cached, which may lack other machines' data. That
+//! request looks like an ftruncate(2) through the same handle.
+
+use super::FileSystem;
+use crate::interface::{HandleNumber, WriteOrigin};
+use crate::kernel::OpenFile;
+use rustix::io::Errno;
+use std::sync::atomic::Ordering;
+use tokio::time::Instant;
+
+/// Records a write as failed when it is dropped, which a fatal signal also causes.
+struct UnfinishedWrite<'a>(&'a OpenFile);
+
+impl Drop for UnfinishedWrite<'_> {
+    fn drop(&mut self) {
+        self.0.has_failed_write.store(true, Ordering::Relaxed);
+    }
+}
+
+impl FileSystem {
+    /// Runs all steps of a write request. Must first be polled in the order of the requests.
+    pub(crate) async fn run_write(
+        &self,
+        handle: HandleNumber,
+        origin: WriteOrigin,
+        steps: impl Future<Output = Result<(), Errno>>,
+    ) -> Result<(), Errno> {
+        let file = self.volume.kernel.file(handle)?;
+        let flags = file.direct_flags(origin);
+        let unfinished = flags.map(|_| UnfinishedWrite(&file));
+
+        // Other writes have offsets, and could not share a commit if they took turns.
+        let is_append = flags.is_some_and(|flags| flags & libc::O_APPEND != 0);
+        let _turn = if is_append { Some(file.append_turn.lock().await) } else { None };
+
+        steps.await?;
+        std::mem::forget(unfinished);
+        Ok(())
+    }
+
+    /// Returns false if a truncation through `file` must be skipped, because Linux may have sent it.
+    ///
+    /// Fails with `ESTALE` if such a truncation could remove another machine's data.
+    pub(super) async fn admit_truncation(&self, file: &OpenFile, size: u64) -> Result<bool, Errno> {
+        if !file.has_failed_write.swap(false, Ordering::Relaxed) {
+            return Ok(true);
+        }
+        if size == file.inode.size() {
+            return Ok(false);
+        }
+
+        file.inode.state.lock().doubt(Instant::now());
+        self.volume.reading.confirm(&file.inode).await?;
+
+        let state = file.inode.state.lock();
+        let is_risky = size < state.size() && state.kernel().has_remote_change(file.opened_at);
+        if is_risky { Err(Errno::STALE) } else { Ok(true) }
+    }
+}

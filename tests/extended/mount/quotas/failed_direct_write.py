@@ -1,0 +1,28 @@
+"""Linux truncates a file after a failed direct write. That must undo only this write."""
+
+import errno
+import mmap
+import os
+
+from checks import FIRST, PREFIX, SECOND, assert_equal, assert_fails, dfs
+
+MIB = 1 << 20
+
+(FIRST / "q").mkdir()
+dfs("quota", f"{PREFIX}/q", "--bytes", "4MiB")
+
+# The quota has space for no part of the small write, and for some parts of the large one.
+for length, other_bytes in ((MIB, 7 * MIB // 2), (6 * MIB, MIB), (6 * MIB, 0)):
+    (FIRST / "q/f").write_bytes(b"start")
+    other = os.open(SECOND / "q/f", os.O_WRONLY)
+    file = os.open(FIRST / "q/f", os.O_WRONLY | os.O_DIRECT)
+    content = b"start" + b"x" * other_bytes
+    os.pwrite(other, content[5:], 5)
+    os.close(other)
+
+    assert_fails(errno.EDQUOT, os.pwrite, file, mmap.mmap(-1, length), 8 * MIB)
+    os.close(file)
+    stored = (SECOND / "q/f").read_bytes()
+    assert stored.startswith(content), f"{len(stored)} of {len(content)} bytes remain"
+    if not other_bytes:
+        assert_equal(stored, content)

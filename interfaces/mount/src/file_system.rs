@@ -14,7 +14,7 @@ use crate::interface::{
     Opened, SpaceUse, WriteOrigin,
 };
 use crate::kernel::OpenFile;
-use crate::names::OpenDirectory;
+use crate::names::{Names, OpenDirectory};
 use crate::settings::MountSettings;
 use crate::state::Author;
 use crate::state::permissions::ROOT_USER;
@@ -227,14 +227,18 @@ impl FileSystem {
     pub async fn attributes(&self, inode: InodeNumber) -> Result<Attributes, Errno> {
         self.volume.names.handle_attribute_request(self.caller.thread);
         let inode = self.volume.names.inode(inode, self.caller).await?;
-        let attributes = self.current_attributes(&inode).await?;
+        let attributes = self.current_attributes(&inode, Names::finish_attribute_request).await?;
 
         // `stat` works on an unreadable file.
         let _ = self.volume.reading.announce_growth(&inode, attributes.size).await;
         Ok(attributes)
     }
 
-    async fn current_attributes(&self, inode: &Arc<Inode>) -> Result<Attributes, Errno> {
+    async fn current_attributes(
+        &self,
+        inode: &Arc<Inode>,
+        show: fn(&Names, &Inode) -> Attributes,
+    ) -> Result<Attributes, Errno> {
         let request = inode.state.lock().kernel().begin_request();
         let since = self.volume.names.begin_attribute_request(inode);
         self.root.update(inode, since).await?;
@@ -242,7 +246,7 @@ impl FileSystem {
 
         drop(request);
         inode.state.lock().kernel_mut().handle_asked(self.caller.thread, Instant::now());
-        let mut attributes = self.volume.names.finish_attribute_request(inode);
+        let mut attributes = show(&self.volume.names, inode);
         if self.root.is_unconfirmed(attributes.number) {
             attributes.valid = Duration::ZERO;
         }
@@ -260,7 +264,7 @@ impl FileSystem {
         handle: HandleNumber,
     ) -> Result<Attributes, Errno> {
         let inode = self.volume.names.inode(inode, self.caller).await?;
-        let attributes = self.current_attributes(&inode).await?;
+        let attributes = self.current_attributes(&inode, Names::attributes_before_read).await?;
 
         // Run the check only if the handle is known and belongs to this inode.
         if let Ok(file) = self.volume.kernel.file(handle)
@@ -360,7 +364,9 @@ impl FileSystem {
         }
 
         let is_admitted = match file.as_deref().zip(request.size) {
-            Some((file, size)) => Box::pin(self.admit_truncation(file, size)).await?,
+            Some((file, size)) => {
+                Box::pin(direct_write::admit_truncation(self, file, size)).await?
+            }
             None => true,
         };
         if is_admitted {

@@ -100,6 +100,12 @@ impl Names {
         attributes
     }
 
+    /// Like [`Names::attributes`], for the request that precedes a read of a file.
+    pub fn attributes_before_read(&self, inode: &Inode) -> Attributes {
+        let ownership = self.context.ownership;
+        inode.state.lock().show_before_read(inode.number(), ownership, Instant::now())
+    }
+
     fn show(&self, inode: &Inode) -> Attributes {
         let mut attributes =
             inode.state.lock().show(inode.number(), self.context.ownership, Instant::now());

@@ -24,6 +24,7 @@ pub mod dirty;
 mod draft;
 mod freshness;
 mod handles;
+mod kept_pages;
 mod kernel_view;
 mod lifecycle;
 mod links;

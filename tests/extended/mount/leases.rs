@@ -126,6 +126,13 @@ fn a_direct_read_sees_all_that_was_stored_before_it() {
 }
 
 #[test]
+fn a_write_keeps_the_other_pages_cached() {
+    needs!("python3");
+    let first = Mounted::shared();
+    first.run_python(&first.mount_again(&[]), "extended/mount/leases/kept_pages.py");
+}
+
+#[test]
 fn queued_direct_writes_are_stored_and_in_order() {
     needs!("python3");
     let first = Mounted::shared();

@@ -31,6 +31,9 @@ impl FileSystem {
         let file = self.volume.kernel.file(handle)?;
         let flags = file.direct_flags(origin);
         let unfinished = flags.map(|_| UnfinishedWrite(&file));
+        if flags.is_some_and(|flags| flags & libc::O_DIRECT != 0) {
+            file.inode.state.lock().add_direct_writer();
+        }
 
         // Other writes have offsets, and could not share a commit if they took turns.
         let is_append = flags.is_some_and(|flags| flags & libc::O_APPEND != 0);
@@ -40,23 +43,27 @@ impl FileSystem {
         std::mem::forget(unfinished);
         Ok(())
     }
+}
 
-    /// Returns false if a truncation through `file` must be skipped, because Linux may have sent it.
-    ///
-    /// Fails with `ESTALE` if such a truncation could remove another machine's data.
-    pub(super) async fn admit_truncation(&self, file: &OpenFile, size: u64) -> Result<bool, Errno> {
-        if !file.has_failed_write.swap(false, Ordering::Relaxed) {
-            return Ok(true);
-        }
-        if size == file.inode.size() {
-            return Ok(false);
-        }
-
-        file.inode.state.lock().doubt(Instant::now());
-        self.volume.reading.confirm(&file.inode).await?;
-
-        let state = file.inode.state.lock();
-        let is_risky = size < state.size() && state.kernel().has_remote_change(file.opened_at);
-        if is_risky { Err(Errno::STALE) } else { Ok(true) }
+/// Returns false if a truncation through `file` must be skipped, because Linux may have sent it.
+///
+/// Fails with `ESTALE` if such a truncation could remove another machine's data.
+pub(super) async fn admit_truncation(
+    files: &FileSystem,
+    file: &OpenFile,
+    size: u64,
+) -> Result<bool, Errno> {
+    if !file.has_failed_write.swap(false, Ordering::Relaxed) {
+        return Ok(true);
     }
+    if size == file.inode.size() {
+        return Ok(false);
+    }
+
+    file.inode.state.lock().doubt(Instant::now());
+    files.volume.reading.confirm(&file.inode).await?;
+
+    let state = file.inode.state.lock();
+    let is_risky = size < state.size() && state.kernel().has_remote_change(file.opened_at);
+    if is_risky { Err(Errno::STALE) } else { Ok(true) }
 }

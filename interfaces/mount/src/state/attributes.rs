@@ -137,8 +137,26 @@ impl InodeState {
     /// Returns the attributes, including pending changes, and records that the kernel has them.
     pub fn show(&mut self, number: InodeNumber, ownership: Ownership, now: Instant) -> Attributes {
         let cache_time = self.shown().kernel_cache_time(now);
-        self.handle_shown(cache_time, now);
+        self.handle_shown(self.shown().attributes().modified, cache_time, now);
+        self.describe(number, ownership, cache_time)
+    }
 
+    /// Like [`InodeState::show`] before a read, but the mtime may be old: see `kept_pages`.
+    pub fn show_before_read(
+        &mut self,
+        number: InodeNumber,
+        ownership: Ownership,
+        now: Instant,
+    ) -> Attributes {
+        let Some(modified) = self.take_old_mtime() else {
+            return self.show(number, ownership, now);
+        };
+
+        self.handle_shown(modified, Duration::ZERO, now);
+        Attributes { modified, ..self.describe(number, ownership, Duration::ZERO) }
+    }
+
+    fn describe(&self, number: InodeNumber, ownership: Ownership, valid: Duration) -> Attributes {
         let attributes = self.shown().attributes();
         let (kind, default_mode, device) = match attributes.file_type {
             _ if self.is_directory() => {
@@ -175,7 +193,7 @@ impl InodeState {
             // link.
             links: self.links.count().max(self.lifecycle.is_draft().into()),
             device,
-            valid: cache_time,
+            valid,
             owner: ownership.shown_owner(attributes.owner),
         }
     }

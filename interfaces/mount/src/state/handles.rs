@@ -10,6 +10,8 @@ pub struct HandleCounts {
     writers: u32,
     /// True from the first use of `O_DIRECT` until the last handle is released.
     has_direct_reader: bool,
+    /// True from the first write with `O_DIRECT` until the last handle is released.
+    has_direct_writer: bool,
     /// True from the first direct handle that can read until the last handle is released.
     has_unchecked_reader: bool,
     /// While the file is open: a size that the kernel has for sure, in bytes.
@@ -47,6 +49,10 @@ impl HandleCounts {
     /// Nobody keeps the attributes by time then, so the kernel asks for them before each read.
     pub fn has_direct_reader(&self) -> bool {
         self.has_direct_reader
+    }
+
+    pub(super) fn has_direct_writer(&self) -> bool {
+        self.has_direct_writer
     }
 
     /// Returns true if the kernel may read through a handle without asking for the attributes.
@@ -91,6 +97,7 @@ impl InodeState {
         self.end_unused_draft(now);
         if !self.handles.is_open() {
             self.handles.has_direct_reader = false;
+            self.handles.has_direct_writer = false;
             self.handles.has_unchecked_reader = false;
             self.forget_lost_lock();
         }
@@ -129,6 +136,11 @@ impl InodeState {
     /// Records that a handle reads with `O_DIRECT`. Returns true if it is the first.
     pub fn add_direct_reader(&mut self) -> bool {
         !std::mem::replace(&mut self.handles.has_direct_reader, true)
+    }
+
+    /// Records that a handle writes with `O_DIRECT`.
+    pub fn add_direct_writer(&mut self) {
+        self.handles.has_direct_writer = true;
     }
 
     /// Records a handle that can read, and bypasses the kernel's cache and its checks.

@@ -14,6 +14,7 @@
 //!
 //! An eviction loses this state. Any unhandled reply from before it then counts as outdated.
 
+use super::kept_pages::KeptPages;
 use super::view::Shown;
 use super::{InodeState, Lifecycle};
 use crate::job::JobFlag;
@@ -39,6 +40,7 @@ pub struct KernelView {
     may_have_older_pages: bool,
     /// True if the kernel has read bytes, and may still have them.
     has_read: bool,
+    pub(super) kept_pages: KeptPages,
     /// The attributes that the kernel received last.
     shown: Option<ShownAttributes>,
     /// Until when the kernel may use these attributes without asking.
@@ -244,18 +246,29 @@ impl KernelView {
 }
 
 impl InodeState {
-    /// Records that the current attributes are being sent to the kernel, valid for `cache_time`.
-    pub(super) fn handle_shown(&mut self, cache_time: Duration, now: Instant) {
-        if !self.shown().has_shown_size_and_mtime() {
+    /// Returns the kernel's outdated mtime, if showing it again keeps pages that are worth it.
+    pub(super) fn take_old_mtime(&mut self) -> Option<FileTime> {
+        let old_mtime = self.kernel.shown?.modified;
+
+        // A cached read that overlaps a queued direct write can leave an old page behind.
+        let are_pages_current = self.kernel.can_keep_pages() && !self.handles.has_direct_writer();
+        let would_drop_them = old_mtime != self.shown().attributes().modified;
+        (are_pages_current && would_drop_them && self.kernel.kept_pages.take_reply())
+            .then_some(old_mtime)
+    }
+
+    /// Records that the kernel gets the attributes with the mtime `modified`, for `cache_time`.
+    pub(super) fn handle_shown(&mut self, modified: FileTime, cache_time: Duration, now: Instant) {
+        let size = self.size();
+        if self.kernel.shown.is_none_or(|shown| shown.modified != modified) {
+            self.kernel.kept_pages = KeptPages::default();
+        }
+        if self.kernel.shown.is_none_or(|shown| (shown.size, shown.modified) != (size, modified)) {
             self.kernel.announced_generation = self.kernel.content_generation;
         }
 
         let changed = self.shown().changed();
-        self.kernel.shown = Some(ShownAttributes {
-            size: self.size(),
-            modified: self.shown().attributes().modified,
-            changed,
-        });
+        self.kernel.shown = Some(ShownAttributes { size, modified, changed });
         let thread = self.kernel.recipient.take();
         if !cache_time.is_zero() {
             self.kernel.cacheable = Some(CacheableAttributes { shown_at: now, changed });
@@ -288,6 +301,7 @@ impl InodeState {
     /// Records a read by the kernel, which may now have the file's pages in its cache.
     pub fn handle_read(&mut self) {
         self.kernel.has_read = true;
+        self.kernel.kept_pages.handle_fetch();
         // The preceding `open` has dropped any pages from before the mount cached this inode.
         self.kernel.may_have_older_pages = false;
     }

@@ -251,6 +251,7 @@ impl Editor<'_> {
         }
 
         self.handle_kernel_size(kernel_offset + (range.end - range.start));
+        self.kernel.kept_pages.handle_write();
 
         // The kernel's page cache is wrong if the write bypassed it, or landed at another offset
         // than the kernel expects.

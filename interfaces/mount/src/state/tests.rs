@@ -472,6 +472,36 @@ fn a_reply_from_before_a_remote_change_is_fenced_before_another_thread_gets_one(
     }
 }
 
+#[test]
+fn a_read_gets_the_old_mtime_only_while_the_pages_are_current_and_worth_it() {
+    let ownership = Ownership::of_process(true, None);
+    let written_file = || {
+        let (mut state, now) = stored_file();
+        state.handle_opened(true);
+        state.kernel.handle_pages_dropped(state.kernel.missed_generation().unwrap_or(0));
+        state.show(InodeNumber(5), ownership, now);
+        state.handle_read();
+        state.edit().handle_write(0..1, DirtyBytes::Spilled, WritePosition::Offset, FileTime(777));
+        state
+    };
+    let is_old = |state: &mut InodeState| {
+        let attributes = state.show_before_read(InodeNumber(5), ownership, Instant::now());
+        let is_old = attributes.modified != FileTime(777);
+        assert!(!is_old || attributes.valid.is_zero(), "`stat` must not see it");
+        is_old
+    };
+
+    let mut state = written_file();
+    assert_eq!((0..100).position(|_| !is_old(&mut state)), Some(8));
+
+    let outdate_pages: fn(&mut InodeState) = |state| state.kernel.outdate_pages();
+    for event in [outdate_pages, InodeState::add_direct_writer] {
+        let mut state = written_file();
+        event(&mut state);
+        assert!(!is_old(&mut state));
+    }
+}
+
 /// An idle stream would keep its memory for as long as the draft is open.
 #[test]
 fn a_draft_is_due_only_if_its_stream_is_idle() {

@@ -556,7 +556,11 @@ impl Kernel {
         }
 
         // Refresh the attributes, which drops the cached pages if the file has changed.
-        self.size(file.inode).await?;
+        if !self.caches().inode(file.inode).is_valid() {
+            let cache_version = self.caches().version;
+            let attributes = self.files.attributes_of_open(file.inode, file.opened.handle).await?;
+            self.caches().update(&attributes, attributes.valid, cache_version);
+        }
 
         let mut bytes = Vec::new();
         loop {

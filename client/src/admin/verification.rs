@@ -15,7 +15,7 @@ pub use report::{AffectedFile, CopyCounts, CopyProblems, Verification, Verificat
 use crate::admin::references::ReferenceListing;
 use crate::files::client::Client;
 use crate::files::error::ClientError;
-use crate::files::transfer::download::{FileRevision, list_all};
+use crate::files::transfer::download::{BlobLocator, FileRevision, blob_of, list_all};
 use dfs_core::limit::{CHUNKS_PER_GROUP, COPY_CHECK_BYTES_MAX, FILES_VERIFIED_AT_ONCE};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{BlobNumber, GroupIndex, InodeId};
@@ -225,10 +225,12 @@ impl<'a> VerificationRun<'a> {
             is_abandoned: *is_abandoned,
         };
 
+        let client = &self.client.context;
+        let mut locator = owner.inode.map(|inode| BlobLocator::new(client, inode, blobs.clone()));
         let mut totals = CopyProblems::default();
         let mut checked_blobs = 0;
         for blob in &blobs {
-            match self.check_once(owner, *blob).await {
+            match self.check_once(owner, *blob, locator.as_mut()).await {
                 // Skip a blob that is gone. The blobs of recently overwritten bytes expire one by
                 // one.
                 Err(error) if is_gone(&error) => {}
@@ -277,15 +279,10 @@ impl<'a> VerificationRun<'a> {
         file: &FileInfo,
         extents: &[Extent],
     ) -> Result<CopyProblems, ClientError> {
-        let mut blobs = BTreeMap::new();
-        for extent in extents {
-            let blob = KeptBlob {
-                number: extent.blob,
-                size: extent.blob_size,
-                chunk_size: extent.chunk_size,
-            };
-            blobs.insert(blob.number, blob);
-        }
+        let blobs: BTreeMap<_, _> =
+            extents.iter().map(|extent| (extent.blob, blob_of(extent))).collect();
+        let mut locator =
+            BlobLocator::new(&self.client.context, file.inode, blobs.values().copied());
 
         let owner = Owner {
             inode: Some(file.inode),
@@ -295,17 +292,22 @@ impl<'a> VerificationRun<'a> {
         };
         let mut problems = CopyProblems::default();
         for blob in blobs.into_values() {
-            problems += self.check_once(owner, blob).await?;
+            problems += self.check_once(owner, blob, Some(&mut locator)).await?;
         }
         Ok(problems)
     }
 
     /// Checks all replicas of a blob, unless that was done for another reference.
-    async fn check_once(&self, owner: Owner, blob: KeptBlob) -> Result<CopyProblems, ClientError> {
+    async fn check_once(
+        &self,
+        owner: Owner,
+        blob: KeptBlob,
+        locator: Option<&mut BlobLocator<'_>>,
+    ) -> Result<CopyProblems, ClientError> {
         if owner.is_abandoned {
             // Do not cache this result for other references of the blob, because it leaves out the
             // lost chunks.
-            return self.check_blob(owner, blob).await;
+            return self.check_blob(owner, blob, locator).await;
         }
 
         // `check` runs only if the cell has no result yet. Concurrent callers wait for the first
@@ -314,7 +316,7 @@ impl<'a> VerificationRun<'a> {
         let mut is_cached = true;
         let check = || {
             is_cached = false;
-            self.check_blob(owner, blob)
+            self.check_blob(owner, blob, locator)
         };
         let problems = *cell.get_or_try_init(check).await?;
 
@@ -327,7 +329,7 @@ impl<'a> VerificationRun<'a> {
         Ok(problems)
     }
 
-    /// Returns a page of a blob's chunk locations. An owner without an inode is an open upload.
+    /// Requests a page of a blob's current locations. An owner without an inode is an open upload.
     async fn locate(
         &self,
         owner: Owner,
@@ -351,7 +353,14 @@ impl<'a> VerificationRun<'a> {
     }
 
     /// Checks all replicas of one of `owner`'s blobs, several groups at once.
-    async fn check_blob(&self, owner: Owner, blob: KeptBlob) -> Result<CopyProblems, ClientError> {
+    ///
+    /// An open upload has no `locator`.
+    async fn check_blob(
+        &self,
+        owner: Owner,
+        blob: KeptBlob,
+        mut locator: Option<&mut BlobLocator<'_>>,
+    ) -> Result<CopyProblems, ClientError> {
         let group_count =
             blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
         let mut problems = CopyProblems::default();
@@ -359,7 +368,11 @@ impl<'a> VerificationRun<'a> {
         let mut next_group = 0;
 
         while u64::from(next_group) < group_count {
-            let page = Arc::new(self.locate(owner, blob.number, GroupIndex(next_group)).await?);
+            let first = GroupIndex(next_group);
+            let page = Arc::new(match &mut locator {
+                Some(locator) => locator.locate(blob, first).await?,
+                None => self.locate(owner, blob.number, first).await?,
+            });
             if page.groups.is_empty() {
                 return Err(ClientError::InvalidReply("a page of locations has no groups"));
             }

@@ -4,17 +4,19 @@ use crate::fake::{Cluster, NEVER, content, within_patience};
 use crate::finding::{download, request};
 use crate::storage::Fault;
 use bytes::Bytes;
+use dfs_client::report::{FileBlob, for_each_group};
 use dfs_client::{
     Client, ClientError, DownloadRequest, FileChange, FileInfo, FileRevision, IfUnreadable,
-    ReadCache, StageRequest, StagedUpload, UploadRequest,
+    ReadCache, StageRequest, StagedUpload, UploadRequest, Verification,
 };
-use dfs_core::limit::{JOINED_BYTES_PER_EXTENT_MAX, RANGE_BYTES};
+use dfs_core::limit::{JOINED_BYTES_PER_EXTENT_MAX, LOCATE_BLOBS_MAX, RANGE_BYTES};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::NodeId;
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{
     Commit, CommitMode, CommitTarget, EditedRange, Expect, UploadTarget,
 };
+use std::io::Cursor;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -148,6 +150,55 @@ async fn thousands_of_small_blobs_are_located_and_read_in_batches() {
         assert!(bytes == file.content[span.offset as usize..span.end() as usize]);
         assert_eq!(Cost::take(&cluster).requests, requests);
     }
+}
+
+#[tokio::test]
+async fn comparing_verifying_and_listing_a_file_locate_its_small_blobs_in_batches() {
+    const PAGE_BYTES: usize = 1024;
+    const PAGES: usize = 2 * LOCATE_BLOBS_MAX + 9;
+    let cluster = one_node();
+    let client = &cluster.client();
+
+    // Give each page a blob of its own, as an fsync after each write does.
+    let whole = content(PAGES * PAGE_BYTES);
+    let upload = UploadRequest { replication: Some(1), ..request("file") };
+    let mut info = client.upload(whole.clone(), upload).await.unwrap();
+    for offset in (0..whole.len()).step_by(PAGE_BYTES) {
+        let spans = &[FileSpan { offset: offset as u64, length: PAGE_BYTES as u64 }];
+        let bytes = whole.slice(offset..offset + PAGE_BYTES);
+        let mut edit = Edit { client, file: &info, spans, bytes };
+        info = client.writer().write(&mut edit).await.unwrap().file;
+    }
+    Cost::take(&cluster);
+
+    // A difference in the second batch ends the comparison there.
+    let matching_bytes = (LOCATE_BLOBS_MAX + 5) * PAGE_BYTES;
+    let mut changed = whole.to_vec();
+    changed[matching_bytes + 1] ^= 1;
+    for (copy, expected, locations) in
+        [(whole.to_vec(), whole.len(), 3), (changed, matching_bytes, 2)]
+    {
+        assert_eq!(
+            client.verified_prefix(&info, Cursor::new(copy)).await.unwrap(),
+            expected as u64
+        );
+        let cost = Cost::take(&cluster);
+        assert_eq!((cost.locations, cost.requests), (locations, 0));
+    }
+
+    client.verify(&info, &Verification::default()).await.unwrap();
+    assert_eq!(Cost::take(&cluster).locations, 3);
+
+    let blobs = FileBlob::of(client, &info).await.unwrap();
+    let mut shown_count = 0;
+    for_each_group(client, &info, &blobs, |blob, group, _| {
+        assert_eq!(group.blob.number, blob.number);
+        shown_count += 1;
+        Ok(())
+    })
+    .await
+    .unwrap();
+    assert_eq!((shown_count, Cost::take(&cluster).locations), (PAGES, 3));
 }
 
 #[tokio::test]

@@ -3,12 +3,14 @@
 use super::MirrorError;
 use super::sides::{Sides, at_both};
 use crate::files::error::ClientError;
-use crate::files::transfer::download::{DownloadRequest, FileReader, FileRevision};
+use crate::files::transfer::download::{
+    BlobLocator, DownloadRequest, FileReader, FileRevision, blob_of,
+};
 use crate::files::tree::Tree;
 use bytes::{Buf, Bytes};
-use dfs_core::limit::{CHUNKS_PER_GROUP, CLIENT_IN_FLIGHT_BYTES};
+use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
 use dfs_core::types::checksum::Digest;
-use dfs_core::types::id::GroupIndex;
+use dfs_core::types::id::ChunkIndex;
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{Extent, ExtentList, FileInfo, GroupPage};
 use std::sync::Arc;
@@ -128,8 +130,10 @@ async fn list_chunks(
 ) -> Result<ChunkList, ClientError> {
     let mut list = ChunkList::default();
     let window_end = window.end();
+    let extents = &extents[..extents.partition_point(|extent| extent.offset < window_end)];
+    let mut locator = BlobLocator::new(&tree.client, file.inode, extents.iter().map(blob_of));
 
-    for extent in extents.iter().take_while(|extent| extent.offset < window_end) {
+    for extent in extents {
         let chunk_bytes = u64::from(extent.chunk_size.bytes());
         let mut blob_offset = extent.from;
         let blob_end = extent.from + extent.length.min(window_end - extent.offset);
@@ -141,30 +145,16 @@ async fn list_chunks(
             return Ok(ChunkList { is_partial: true, ..list });
         }
 
-        // Fetch the checksums page by page. A page starts at the first chunk of a group.
         while blob_offset < blob_end {
-            let page_start = blob_offset;
-            let chunk_index = (blob_offset / chunk_bytes) as u32;
-            let page = tree
-                .locate_page(file.inode, extent.blob, GroupIndex(chunk_index / CHUNKS_PER_GROUP))
-                .await?;
+            let index = ChunkIndex((blob_offset / chunk_bytes) as u32);
+            let checksum = locator.checksum(blob_of(extent), index).await?;
+            // The leader conceals the checksums of a blob with overwritten bytes.
+            list.is_partial |= checksum == Digest::UNKNOWN;
 
-            let index_in_group = (chunk_index % CHUNKS_PER_GROUP) as usize;
-            for chunk in page.groups.iter().flat_map(|group| &group.chunks).skip(index_in_group) {
-                if blob_offset == blob_end {
-                    break;
-                }
-                let offset = extent.offset + blob_offset - extent.from;
-                let length = chunk_bytes.min(blob_end - blob_offset);
-                // The leader conceals the checksums of a blob with overwritten bytes.
-                list.is_partial |= chunk.checksum == Digest::UNKNOWN;
-                list.chunks.push((FileSpan { offset, length }, chunk.checksum));
-                blob_offset += length;
-            }
-
-            if blob_offset == page_start {
-                return Err(ClientError::InvalidReply("a page of locations is missing a chunk"));
-            }
+            let offset = extent.offset + blob_offset - extent.from;
+            let length = chunk_bytes.min(blob_end - blob_offset);
+            list.chunks.push((FileSpan { offset, length }, checksum));
+            blob_offset += length;
         }
     }
 

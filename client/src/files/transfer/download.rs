@@ -14,6 +14,7 @@ mod cache;
 mod comparison;
 mod fetch;
 mod locations;
+mod locator;
 mod loss;
 mod permit;
 mod plan;
@@ -29,6 +30,7 @@ mod stripe;
 mod target;
 
 pub use cache::ReadCache;
+pub(crate) use locator::{BlobLocator, blob_of};
 pub use loss::LostRange;
 pub(crate) use prefix::verified_prefix;
 pub(crate) use probe::is_readable;

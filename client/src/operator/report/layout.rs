@@ -1,13 +1,16 @@
 //! The output of `stat` for a directory, and for the locations of a file's chunks.
 
 use crate::files::client::Client;
+use crate::files::transfer::download::BlobLocator;
 use crate::operator::failure::Failure;
 use crate::operator::naming::remote_path::RemotePath;
 use crate::operator::report::rfc3339;
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::types::id::{BlobNumber, ChunkIndex, GroupIndex, NodeName};
 use dfs_core::types::unit::{ByteCount, ChunkSize};
-use dfs_core::wire::metadata::{DirectoryInfo, Extent, FileInfo, GroupLocations, posix_mode};
+use dfs_core::wire::metadata::{
+    DirectoryInfo, Extent, FileInfo, GroupLocations, KeptBlob, posix_mode,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -96,6 +99,10 @@ impl FileBlob {
         }
         Ok(blobs)
     }
+
+    fn as_kept(&self) -> KeptBlob {
+        KeptBlob { number: self.number, size: self.size, chunk_size: self.chunk_size }
+    }
 }
 
 /// Calls `show` with the locations of each chunk group in these blobs.
@@ -107,6 +114,8 @@ pub async fn for_each_group(
     blobs: &[FileBlob],
     mut show: impl FnMut(&FileBlob, &GroupLocations, bool) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    let mut locator =
+        BlobLocator::new(&client.context, file.inode, blobs.iter().map(FileBlob::as_kept));
     let mut is_first = true;
     for blob in blobs {
         let group_count =
@@ -114,17 +123,10 @@ pub async fn for_each_group(
         let mut next_group = 0;
 
         while u64::from(next_group) < group_count {
-            let page =
-                client.tree().locate_page(file.inode, blob.number, GroupIndex(next_group)).await?;
-            if page.groups.is_empty() {
-                break;
-            }
-
-            for group in &page.groups {
-                show(blob, group, is_first)?;
-                is_first = false;
-                next_group += 1;
-            }
+            let page = locator.locate(blob.as_kept(), GroupIndex(next_group)).await?;
+            show(blob, &page.groups[0], is_first)?;
+            is_first = false;
+            next_group += 1;
         }
     }
 

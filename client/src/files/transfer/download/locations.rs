@@ -9,6 +9,7 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::erasure::{DATA_SHARDS, Stripe};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId};
+use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{FileTarget, GroupLocations, GroupPage, LocateGroups};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -195,6 +196,19 @@ impl Locations {
         Ok(())
     }
 
+    /// Returns a page with only this group, or `None` if the leader has not sent it.
+    pub(super) fn page_of(&self, index: GroupIndex) -> Option<GroupPage> {
+        let group = self.groups.iter().find(|group| group.group == index)?;
+        let (addresses, tokens) = self
+            .nodes
+            .iter()
+            .map(|&(node, readable)| {
+                (NodeAddress { node, address: readable.address }, readable.token)
+            })
+            .unzip();
+        Some(GroupPage { groups: vec![group.clone()], addresses, tokens })
+    }
+
     /// Returns true if the replicas without known damage can supply a chunk.
     pub(super) fn is_intact(&self, index: ChunkIndex) -> bool {
         self.groups
@@ -296,7 +310,6 @@ mod tests {
     use dfs_core::types::id::BlobId;
     use dfs_core::types::mask::ChunkMask;
     use dfs_core::types::time::ClusterTime;
-    use dfs_core::wire::NodeAddress;
     use dfs_core::wire::metadata::{ChunkLocation, GroupHolder};
 
     /// Returns a page whose groups each have one chunk on nodes 1 and 2. Only node 1 has an

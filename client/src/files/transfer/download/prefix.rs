@@ -4,18 +4,17 @@
 //! the checksum that the metadata leader has for it. Where the file has a hole, the copy must have
 //! zeros.
 
-use super::locations::Locations;
+use super::locator::{BlobLocator, blob_of};
 use super::revision::{FileRevision, list_page};
-use super::segment::{CHUNKS_PER_PAGE, Segment, chunk_index, segments};
+use super::segment::{Segment, chunk_index, segments};
 use crate::files::connection::ClientContext;
 use crate::files::error::ClientError;
 use crate::files::source::sparse::{LocalCopy, has_zeros};
-use dfs_core::limit::{CHUNKS_PER_GROUP, DISK_PIECE_BYTES};
+use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_core::types::checksum::ChunkHasher;
-use dfs_core::types::id::{BlobNumber, GroupIndex};
+use dfs_core::types::id::BlobNumber;
 use dfs_core::types::range::FileSpan;
-use dfs_core::wire::metadata::FileInfo;
-use std::collections::BTreeMap;
+use dfs_core::wire::metadata::{FileInfo, KeptBlob};
 use std::io::{self, Read};
 
 /// Number of bytes to read at once from the local copy.
@@ -28,14 +27,6 @@ struct PartialChunk {
     blob: BlobNumber,
     index: u64,
     hasher: ChunkHasher,
-}
-
-/// The chunk locations that were requested last. They include the chunks' checksums.
-struct CachedPage {
-    blob: BlobNumber,
-    /// The page's position in the blob, in units of [`CHUNKS_PER_PAGE`] chunks.
-    number: u32,
-    locations: Locations,
 }
 
 /// Returns how many bytes at the start of `copy` are correct, in whole chunks and holes.
@@ -52,7 +43,7 @@ pub(crate) async fn verified_prefix(
     let mut position = 0;
     let mut partial_chunk = None::<PartialChunk>;
     let extents = FileRevision::new(file.clone()).all_extents(client).await?;
-    let mut cached_page: Option<CachedPage> = None;
+    let mut locator = BlobLocator::new(client, file.inode, extents.iter().map(blob_of));
 
     for segment in segments(&extents, FileSpan { offset: 0, length: file.size }) {
         let (blob, blob_size, chunk_size, span) = match segment {
@@ -106,34 +97,17 @@ pub(crate) async fn verified_prefix(
             }
 
             // The chunk is complete. Look up the leader's checksum for it.
-            let checksum = hasher.finish().checksum();
-            let index = chunk_index(part.index)?;
-            let number = index.0 / CHUNKS_PER_PAGE;
-            let has_chunk = |page: &CachedPage| {
-                page.blob == blob
-                    && page.number == number
-                    && page.locations.find(index, &BTreeMap::new()).is_some()
-            };
-            let locations = match cached_page.take() {
-                Some(page) if has_chunk(&page) => page.locations,
-                _ => {
-                    let count = groups_in_page(chunk_size.chunk_count(blob_size), index.group());
-                    match Locations::of(client, file.inode, blob, index.group(), count).await {
-                        // The blob is gone. Fail if the revision is gone too, which listing it
-                        // shows. Otherwise a merge replaced the blob, and the caller downloads the
-                        // rest.
-                        Err(ClientError::NotFound { .. }) => {
-                            list_page(client, file.revision(), (0..1).into()).await?;
-                            return Ok(verified_bytes);
-                        }
-                        reply => reply?,
-                    }
+            let kept_blob = KeptBlob { number: blob, size: blob_size, chunk_size };
+            let checksum = match locator.checksum(kept_blob, chunk_index(part.index)?).await {
+                // The blob is gone. Fail if the revision is gone too, which listing it shows.
+                // Otherwise a merge replaced the blob, and the caller downloads the rest.
+                Err(ClientError::NotFound { .. }) => {
+                    list_page(client, file.revision(), (0..1).into()).await?;
+                    return Ok(verified_bytes);
                 }
+                reply => reply?,
             };
-
-            let location = locations.find(index, &BTreeMap::new());
-            cached_page = Some(CachedPage { blob, number, locations });
-            if location.is_none_or(|location| location.checksum != checksum) {
+            if hasher.finish().checksum() != checksum {
                 return Ok(verified_bytes);
             }
             verified_bytes = position;
@@ -141,12 +115,6 @@ pub(crate) async fn verified_prefix(
     }
 
     Ok(verified_bytes)
-}
-
-/// Returns how many groups to locate from `first` on, in a blob of `chunk_count` chunks.
-fn groups_in_page(chunk_count: u64, first: GroupIndex) -> u32 {
-    let remaining_groups = chunk_count.div_ceil(u64::from(CHUNKS_PER_GROUP)) - u64::from(first.0);
-    u32::try_from(remaining_groups).unwrap_or(u32::MAX).min(CHUNKS_PER_PAGE / CHUNKS_PER_GROUP)
 }
 
 /// Adds the next `length` bytes of `copy` to `hasher`. Returns `None` if they cannot be read.

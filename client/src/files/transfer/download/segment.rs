@@ -1,7 +1,6 @@
 //! Splits ranges of a file into segments: ranges of blobs, and holes.
 
 use crate::files::error::ClientError;
-use dfs_core::limit::{CHUNKS_PER_GROUP, LOCATE_PAGE_MAX};
 use dfs_core::types::id::{BlobNumber, ChunkIndex};
 use dfs_core::types::range::FileSpan;
 use dfs_core::types::unit::ChunkSize;
@@ -106,9 +105,6 @@ pub(super) fn leading(spans: &[FileSpan], end: u64) -> Vec<FileSpan> {
 
     prefix
 }
-
-/// Number of chunks whose locations the metadata leader sends in one page.
-pub(super) const CHUNKS_PER_PAGE: u32 = LOCATE_PAGE_MAX as u32 * CHUNKS_PER_GROUP;
 
 pub(super) fn chunk_index(index: u64) -> Result<ChunkIndex, ClientError> {
     u32::try_from(index).map(ChunkIndex).map_err(|_| ClientError::TooManyChunks)

@@ -10,6 +10,7 @@ use dfs_core::limit::{LOCATE_BLOBS_MAX, LOCATE_PAGE_MAX};
 use dfs_core::types::id::{GroupIndex, History};
 use dfs_core::wire::metadata::{FileBlob, GroupPage, LocateBlobs, LocatedBlob};
 use futures_util::future::try_join_all;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Number of unused prefetched locations at which prefetching stops.
@@ -48,14 +49,25 @@ impl LocationCache {
         client: &ClientContext,
         read: &BlobRead,
     ) -> Result<Arc<Locations>, ClientError> {
-        const PAGE_GROUPS: u32 = LOCATE_PAGE_MAX as u32;
-        let BlobRead { target: ReadTarget { inode, blob, index, .. }, ref groups } = *read;
+        let ReadTarget { inode, blob, index, .. } = read.target;
+        self.locate_group(client, FileBlob { inode, blob }, index.group(), &read.groups).await
+    }
 
-        let page_start = index.group().0 / PAGE_GROUPS * PAGE_GROUPS;
+    /// Returns the locations of one of a blob's `groups`. Requests up to one page if necessary.
+    pub async fn locate_group(
+        &self,
+        client: &ClientContext,
+        source: FileBlob,
+        group: GroupIndex,
+        groups: &Range<u32>,
+    ) -> Result<Arc<Locations>, ClientError> {
+        const PAGE_GROUPS: u32 = LOCATE_PAGE_MAX as u32;
+        let FileBlob { inode, blob } = source;
+
+        let page_start = group.0 / PAGE_GROUPS * PAGE_GROUPS;
         let first = GroupIndex(page_start.max(groups.start));
         let count = groups.end.min(page_start + PAGE_GROUPS) - first.0;
-        let key =
-            PageKey { history: client.history(), source: FileBlob { inode, blob }, first, count };
+        let key = PageKey { history: client.history(), source, first, count };
 
         self.pages.await_fetch(&[key]).await;
         if let Some(locations) = self.pages.get(key).filter(|locations| locations.is_valid()) {

@@ -20,7 +20,7 @@ use crate::reference::query;
 use crate::state::{BLOBS, CHANGES};
 use crate::table::{MetadataError, StateError};
 use dfs_core::format::FormatLevel;
-use dfs_core::limit::{CHUNKS_PER_GROUP, LOCATE_BLOBS_MAX};
+use dfs_core::limit::{CHUNKS_PER_GROUP, LOCATE_BLOBS_MAX, SNAPSHOTS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{FileInfo, FileTarget, ListEntry, ReferenceId, Right, Rights};
 use dfs_core::types::id::{CommitNumber, GroupIndex, InodeId};
@@ -57,6 +57,15 @@ pub fn locate(
     access: &Access<'_>,
     request: &LocateGroups,
 ) -> Result<Vec<GroupLocations>, MetadataError> {
+    locate_counting(access, request, &mut 0)
+}
+
+/// Implements [`locate`], and adds the number of snapshots that it searches to `searched_count`.
+fn locate_counting(
+    access: &Access<'_>,
+    request: &LocateGroups,
+    searched_count: &mut usize,
+) -> Result<Vec<GroupLocations>, MetadataError> {
     let LocateGroups { inode, blob, .. } = *request;
     if access.requester.is_privileged && !inode.is_in_snapshots() {
         return content::locate(access.view, request);
@@ -64,7 +73,9 @@ pub fn locate(
 
     let record = BLOBS.get(access.view, blob)?;
     let visibility = match &record {
-        Some(_) if inode.is_in_snapshots() => visibility_in_snapshots(access, request)?,
+        Some(_) if inode.is_in_snapshots() => {
+            visibility_in_snapshots(access, request, searched_count)?
+        }
         Some(record) => visibility_in_versions(access, request, record)?,
         None => Visibility::Hidden,
     };
@@ -85,7 +96,10 @@ pub fn locate(
     Ok(groups)
 }
 
-/// Locates the first group of each requested blob that the caller may read outside snapshots.
+/// Locates the first group of each requested blob that the caller may read.
+///
+/// The check of one blob in a snapshot can search all snapshots. So once a request has searched
+/// [`SNAPSHOTS_MAX`] of them, it skips its other blobs in snapshots.
 ///
 /// # Errors
 /// The request has too many blobs.
@@ -98,17 +112,17 @@ pub fn locate_blobs(
     }
 
     let mut locations = BTreeMap::new();
+    let mut searched_count = 0;
     for &FileBlob { inode, blob } in &request.blobs {
-        // The check of one such blob can search a thousand snapshots.
-        if inode.is_in_snapshots() {
+        if inode.is_in_snapshots() && searched_count >= SNAPSHOTS_MAX {
             continue;
         }
 
-        let groups =
-            match locate(access, &LocateGroups { inode, blob, first: GroupIndex(0), limit: 1 }) {
-                Err(MetadataError::Refused(_)) => continue,
-                groups => groups?,
-            };
+        let first_group = LocateGroups { inode, blob, first: GroupIndex(0), limit: 1 };
+        let groups = match locate_counting(access, &first_group, &mut searched_count) {
+            Err(MetadataError::Refused(_)) => continue,
+            groups => groups?,
+        };
         locations.insert(FileBlob { inode, blob }, groups);
     }
     Ok(locations)
@@ -205,6 +219,7 @@ fn visibility_of_displaced(
 fn visibility_in_snapshots(
     access: &Access<'_>,
     &LocateGroups { inode, blob, .. }: &LocateGroups,
+    searched_count: &mut usize,
 ) -> Result<Visibility, MetadataError> {
     if !access.requester.scope_on(access.view, &FileTarget::Inode(inode))?.has(Right::Read) {
         return Ok(Visibility::Hidden);
@@ -212,6 +227,7 @@ fn visibility_in_snapshots(
 
     let mut best = Visibility::Hidden;
     for snapshot in past_file::snapshots_of(access.view, inode.original())? {
+        *searched_count += 1;
         let Some(file) = PastFile::read(access.view, snapshot, inode.original())? else {
             continue;
         };

@@ -156,6 +156,32 @@ fn a_reader_gets_only_the_bytes_that_the_file_still_has() {
     }
 }
 
+#[test]
+fn a_batch_locates_blobs_in_snapshots_until_it_has_searched_too_many_snapshots() {
+    const SNAPSHOTS: usize = 16;
+    let (mut machine, file) = with_file();
+    let other = machine.send(new_file("home/alice/d/g", Expect::Absent, 30)).unwrap();
+    for number in 0..SNAPSHOTS {
+        machine.take_snapshot("home/alice/d", &format!("s{number}")).unwrap();
+    }
+
+    // Each request for the other file's blob searches all snapshots in vain.
+    let own = FileBlob { inode: file.inode.in_snapshots(), blob: file.blob.unwrap() };
+    let foreign = FileBlob { blob: other.blob.unwrap(), ..own };
+    let searches_max = dfs_core::limit::SNAPSHOTS_MAX / SNAPSHOTS;
+
+    for (user, searches, expected_blobs) in [
+        ("alice", searches_max - 1, vec![own]),
+        ("alice", searches_max, vec![]),
+        ("mallory", 0, vec![]),
+    ] {
+        let request = LocateBlobs { blobs: [vec![foreign; searches], vec![own]].concat() };
+        let locations =
+            machine.query_as(user, |access| crate::locate_blobs(access, &request)).unwrap();
+        assert_eq!(Vec::from_iter(locations.into_keys()), expected_blobs, "{user} {searches}");
+    }
+}
+
 /// The versions use as many bytes as the blob has, in more extents than the leader reads.
 #[test]
 fn repeated_bytes_do_not_make_up_for_hidden_ones_among_many_extents() {

@@ -132,7 +132,7 @@ impl LocationCache {
         neighbours: impl FnOnce() -> Vec<FileBlob>,
     ) -> Result<(), ClientError> {
         blobs.dedup();
-        blobs.retain(|blob| !blob.inode.is_in_snapshots() && !self.expects(client, *blob));
+        blobs.retain(|blob| !self.expects(client, *blob));
         let Some(&source) = blobs.first() else { return Ok(()) };
         let wanted_blobs = blobs.clone();
 

@@ -53,6 +53,7 @@ mod holes;
 mod identity;
 pub mod index;
 pub mod inspect;
+mod leaf_cache;
 mod lost;
 mod maintenance;
 mod newest;
@@ -78,7 +79,7 @@ pub use deletion::{ClaimedRecords, DeletionCounts};
 pub use identity::{Identity, SavedKey, StoreMembership};
 pub use index::{forget_index_damage, is_index_damaged};
 pub use maintenance::{CheckCounts, ChunkCheck, PageCache, StoredChunk};
-pub use reader::ChunkReader;
+pub use reader::{ChunkLeaves, ChunkReader};
 pub use record::{Position, RecordKey};
 pub use segment::{DIRECTORY, path as segment_path};
 pub use space::WritePurpose;
@@ -87,7 +88,6 @@ pub use writer::ChunkWriter;
 use crate::disk::Disk;
 use crate::key_value::KeyValue;
 use crate::report_outbox::ReportOutbox;
-use bytes::Bytes;
 use dfs_core::limit::{CHUNK_BYTES_MAX, DISK_PIECE_BYTES};
 use dfs_core::model::encryption::{EncryptionKey, WrappedKey};
 use dfs_core::model::refusal::Refusal;
@@ -480,10 +480,9 @@ impl ChunkStore {
         }
     }
 
-    /// Opens a chunk and reads the first piece of `range`, with at most one trip to another thread.
+    /// Opens a chunk and [reads leaves](ChunkReader::read_leaves), with at most one thread switch.
     ///
-    /// The range must begin at a block. On an HDD, this waits for a turn if the range is long, and
-    /// saves the seek to the trailer.
+    /// On an HDD, this waits for a turn if the range is long, and saves the seek to the trailer.
     ///
     /// # Errors
     /// [`StoreError::Missing`], [`StoreError::Damaged`], [`StoreError::Unreadable`].
@@ -491,33 +490,38 @@ impl ChunkStore {
         &self,
         key: RecordKey,
         range: Range<u32>,
-    ) -> Result<(ChunkReader, Bytes), StoreError> {
-        let Range { start, end } = range;
+    ) -> Result<(ChunkReader, ChunkLeaves), StoreError> {
+        let blocks = reader::block_start(range.start)..range.end;
         let turn = match &self.stored.long_reads {
-            Some(long_reads) if range.len() > DISK_PIECE_BYTES => Some(long_reads.turn().await),
+            Some(long_reads) if blocks.len() > DISK_PIECE_BYTES => Some(long_reads.turn().await),
             _ => None,
         };
         if self.stored.health.closed.load(Ordering::Acquire) {
             return Err(StoreError::Stopping);
         }
 
+        if let Some(found) = ChunkReader::reread(&self.stored, key, &range) {
+            return Ok(found);
+        }
+
         let scope = &self.stored.scope;
         let stored = self.stored.clone();
         let reader = if let Some(turn) = turn {
             // The job owns the turn, which therefore lasts even if the caller stops waiting.
-            let open = move || Ok((ChunkReader::open_ahead(stored, key, range, &turn)?, turn));
+            let open = move || Ok((ChunkReader::open_ahead(stored, key, blocks, &turn)?, turn));
             scope_blocking(scope, open).await?.0
         } else if let Some(reader) = ChunkReader::open_cached(&stored, key) {
             reader
         } else {
             let open_and_read = move || {
                 let reader = ChunkReader::open(stored, key)?;
-                reader.read_blocking(range).map(|piece| (reader, piece))
+                let leaves = reader.cut(&reader.read_blocking(blocks)?, &range);
+                Ok((reader, leaves))
             };
             return scope_blocking(scope, open_and_read).await;
         };
 
-        reader.read(start, end).await.map(|piece| (reader, piece))
+        reader.read_leaves(range).await.map(|leaves| (reader, leaves))
     }
 
     /// Returns the kind of disk for which the store arranges its reads.
@@ -615,6 +619,9 @@ impl ChunkStore {
     pub fn unlock(&self, key: EncryptionKey) {
         let old_state = self.stored.key.send_replace(DataKeyState::Unlocked(key));
         assert!(old_state != DataKeyState::Plain, "only an encrypted store has a data key");
+
+        // Cached trailers contain keys that were derived from the previous one.
+        self.stored.leaf_cache.clear();
     }
 
     /// Records on disk which cluster this chunk store belongs to.

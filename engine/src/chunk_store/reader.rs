@@ -1,9 +1,11 @@
 //! Reads one chunk, and checks every block that comes from the disk: its CRC, or else its tag.
 //!
-//! A block that fails its check is not returned, and its record is then known to be damaged.
+//! A block that fails its check is not returned, and its record is then known to be damaged. A
+//! repeated read of some leaves checks only those, against CRCs from the verified block.
 
 use super::StoreError;
 use super::index::{IndexedRecord, Location};
+use super::leaf_cache::{CacheGeneration, LeafSums};
 use super::read_ahead::{ReadAhead, ReadTurn};
 use super::record::{HEADER_BYTES, Header, Position, RecordKey, State};
 use super::records::StoredRecords;
@@ -11,9 +13,9 @@ use super::sealed::OpenTrailer;
 use super::segment::Segment;
 use crate::disk::buffer::{DIRECT_BYTES_MIN, DiskBuffer};
 use bytes::Bytes;
-use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES};
+use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES, LEAF_BYTES};
 use dfs_core::model::encryption::EncryptionKey;
-use dfs_core::types::checksum::ChunkSums;
+use dfs_core::types::checksum::{ChunkSums, Digest};
 use dfs_transport::lock::Mutex;
 use quick_cache::unsync::Cache;
 use std::io;
@@ -50,11 +52,22 @@ impl RecentReads {
     }
 }
 
+/// Consecutive leaves of a chunk, with the digests that a client needs to verify them.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ChunkLeaves {
+    /// The bytes of the leaves.
+    pub bytes: Bytes,
+    /// The digests of the other leaves in the same blocks, in order.
+    pub siblings: Vec<Digest>,
+}
+
 /// Reads one chunk from the chunk store.
 pub struct ChunkReader {
     stored: Arc<StoredRecords>,
     record: Arc<Record>,
     mode: Mutex<ReadMode>,
+    /// The leaf cache's generation before the record was looked up.
+    generation: CacheGeneration,
 }
 
 /// How a reader gets its next piece.
@@ -70,9 +83,8 @@ struct Record {
     key: RecordKey,
     segment: Arc<Segment>,
     location: Location,
-    trailer: OpenTrailer,
-    /// The whole payload if the chunk is small. `None` for larger chunks, which are read from the
-    /// disk in parts.
+    trailer: Arc<OpenTrailer>,
+    /// The whole payload, if the chunk is small and was read together with its trailer.
     small_payload: Option<Bytes>,
 }
 
@@ -82,6 +94,7 @@ impl ChunkReader {
         stored: Arc<StoredRecords>,
         key: RecordKey,
     ) -> Result<ChunkReader, StoreError> {
+        let generation = stored.leaf_cache.generation();
         stored.data_key()?;
         let look_up = || {
             let location = stored
@@ -108,7 +121,7 @@ impl ChunkReader {
             }
         };
 
-        Ok(ChunkReader::new(stored, record))
+        Ok(ChunkReader::new(stored, record, generation))
     }
 
     /// Opens a record with a long read of `range`, which usually includes the trailer.
@@ -120,8 +133,9 @@ impl ChunkReader {
         range: Range<u32>,
         turn: &ReadTurn,
     ) -> Result<ChunkReader, StoreError> {
+        let generation = stored.leaf_cache.generation();
         if let Some((record, ahead)) = Record::open_ahead(&stored, key, range, turn) {
-            let reader = ChunkReader::new(stored, record);
+            let reader = ChunkReader::new(stored, record, generation);
             *reader.mode.lock() = ReadMode::Long(Some(ahead));
             return Ok(reader);
         }
@@ -137,6 +151,7 @@ impl ChunkReader {
             return None;
         }
 
+        let generation = stored.leaf_cache.generation();
         let location = stored.index.get_cached(&key).flatten()?;
 
         // Give up unless the segment file is already open, and the bytes are in the page cache.
@@ -147,14 +162,35 @@ impl ChunkReader {
         }
 
         let record = Record::decode(key, segment, location, bytes, stored.data_key().ok()?).ok()?;
-        Some(ChunkReader::new(stored.clone(), record))
+        Some(ChunkReader::new(stored.clone(), record, generation))
     }
 
-    fn new(stored: Arc<StoredRecords>, record: Record) -> ChunkReader {
+    /// Reads the leaves of `range` again, if they are in one block that the leaf cache knows.
+    ///
+    /// Returns `None` if that needs a wait for the disk, or finds damage.
+    pub(super) fn reread(
+        stored: &Arc<StoredRecords>,
+        key: RecordKey,
+        range: &Range<u32>,
+    ) -> Option<(ChunkReader, ChunkLeaves)> {
+        let generation = stored.leaf_cache.generation();
+        let cached = stored.leaf_cache.get(&key)?;
+        let sums = cached.sums(block_start(range.start))?;
+
+        let location = cached.location;
+        let segment = stored.segments.get_open(location.position.segment)?;
+        let trailer = cached.trailer.clone();
+        let record = Record { key, segment, location, trailer, small_payload: None };
+
+        let leaves = record.read_cached_leaves(range, sums)?;
+        Some((ChunkReader::new(stored.clone(), record, generation), leaves))
+    }
+
+    fn new(stored: Arc<StoredRecords>, record: Record, generation: CacheGeneration) -> ChunkReader {
         stored.reads.open.fetch_add(1, Ordering::Relaxed);
         let mode =
             if stored.long_reads.is_some() { ReadMode::Long(None) } else { ReadMode::Pieces };
-        ChunkReader { stored, record: Arc::new(record), mode: Mutex::new(mode) }
+        ChunkReader { stored, record: Arc::new(record), mode: Mutex::new(mode), generation }
     }
 
     /// Returns the record's entry in the index, as of the time when it was opened.
@@ -219,6 +255,41 @@ impl ChunkReader {
         self.stored.scope.blocking(read).await.map_err(|_| StoreError::Stopping)?
     }
 
+    /// Reads the leaves of `range`, as far as they are in its first piece.
+    ///
+    /// The range is rounded out to whole leaves. Returns no bytes if it is beyond the chunk's end.
+    ///
+    /// # Errors
+    /// As for [`read`](Self::read).
+    pub async fn read_leaves(&self, range: Range<u32>) -> Result<ChunkLeaves, StoreError> {
+        let piece = self.read(block_start(range.start), range.end).await?;
+        Ok(self.cut(&piece, &range))
+    }
+
+    /// Returns the leaves of `range` in a verified `piece`, which begins at their first block.
+    pub(super) fn cut(&self, piece: &Bytes, range: &Range<u32>) -> ChunkLeaves {
+        let Range { start, end } = self.record.leaf_span(range);
+        let end = end.min(piece.len());
+        if start >= end {
+            return ChunkLeaves::default();
+        }
+
+        let mut siblings = Vec::new();
+        for (number, block) in piece.chunks(BLOCK_BYTES as usize).enumerate() {
+            let offset = number * BLOCK_BYTES as usize;
+            let part = start.saturating_sub(offset)..block.len().min(end - offset);
+            if part.len() < block.len() {
+                let cache = &self.stored.leaf_cache;
+                let trailer = &self.record.trailer;
+                let cached = cache.get_or_insert(self.indexed_record(), trailer, self.generation);
+                let sums = cached.hash_block(block_start(range.start) + offset as u32, block);
+                siblings.extend(sums.siblings(&part));
+            }
+        }
+
+        ChunkLeaves { bytes: part_of(piece, start..end), siblings }
+    }
+
     /// Reads like [`read`](Self::read), but on this thread, which it blocks.
     pub(super) fn read_blocking(&self, range: Range<u32>) -> Result<Bytes, StoreError> {
         match (self.record.piece_length(range.clone()), &self.record.small_payload) {
@@ -276,6 +347,20 @@ impl ChunkReader {
 impl Drop for ChunkReader {
     fn drop(&mut self) {
         self.stored.reads.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Rounds an offset in a chunk down to the start of a block.
+pub(super) fn block_start(offset: u32) -> u32 {
+    offset / BLOCK_BYTES * BLOCK_BYTES
+}
+
+/// Returns a part of a piece. Copies a small part, which would keep the whole piece in memory.
+fn part_of(piece: &Bytes, part: Range<usize>) -> Bytes {
+    if part.len() < piece.len() / 2 {
+        Bytes::copy_from_slice(&piece[part])
+    } else {
+        piece.slice(part)
     }
 }
 
@@ -338,7 +423,7 @@ impl Record {
     ) -> Option<(Record, ReadAhead)> {
         let location = stored.index.get(&key).ok()??;
         let length = location.layout.payload_length;
-        let start = range.start / BLOCK_BYTES * BLOCK_BYTES;
+        let start = block_start(range.start);
         let range = start..range.end.min(length).next_multiple_of(BLOCK_BYTES);
         if range.len() <= DISK_PIECE_BYTES {
             return None;
@@ -362,6 +447,16 @@ impl Record {
     fn block_end(&self, offset: u32) -> u32 {
         let length = self.trailer.sums.length;
         offset.min(length).next_multiple_of(BLOCK_BYTES).min(length)
+    }
+
+    /// Rounds `range` out to the chunk's leaves. The result counts from its first block.
+    fn leaf_span(&self, range: &Range<u32>) -> Range<usize> {
+        let length = self.trailer.sums.length;
+        let start = range.start / LEAF_BYTES * LEAF_BYTES;
+        let end = range.end.min(length).next_multiple_of(LEAF_BYTES).min(length);
+
+        let from = block_start(start);
+        (start - from) as usize..end.saturating_sub(from) as usize
     }
 
     /// Returns the length in bytes of the first piece of `range`, which begins at a block.
@@ -426,7 +521,7 @@ impl Record {
         }
 
         let small_payload = if payload_bytes > 0 { Some(Bytes::from(bytes)) } else { None };
-        Ok(Record { key, segment, location, trailer, small_payload })
+        Ok(Record { key, segment, location, trailer: Arc::new(trailer), small_payload })
     }
 
     /// Converts an offset in the chunk into one in the segment.
@@ -442,6 +537,30 @@ impl Record {
         let is_intact = self.segment.file.read_cached(self.segment_offset(from), &mut block)
             && self.trailer.open_blocks(from, &mut block);
         is_intact.then(|| block.into())
+    }
+
+    /// Returns the leaves of `range` if they are in one block, in the page cache, and intact.
+    ///
+    /// `sums` belong to the range's first block.
+    fn read_cached_leaves(&self, range: &Range<u32>, sums: &LeafSums) -> Option<ChunkLeaves> {
+        let from = block_start(range.start);
+        let part = self.leaf_span(range);
+        if part.is_empty() || part.end > BLOCK_BYTES as usize {
+            return None;
+        }
+
+        // A tag covers a whole block, so an encrypted leaf cannot be opened alone.
+        let bytes = if self.location.layout.is_encrypted {
+            let block = self.read_cached_block(from, self.piece_length(from..range.end))?;
+            part_of(&block, part.clone())
+        } else {
+            let mut leaves = vec![0; part.len()];
+            let offset = self.segment_offset(from) + part.start as u64;
+            let are_intact = self.segment.file.read_cached(offset, &mut leaves)
+                && sums.has_crcs(part.start, &leaves);
+            are_intact.then(|| Bytes::from(leaves))?
+        };
+        Some(ChunkLeaves { bytes, siblings: sums.siblings(&part).collect() })
     }
 
     /// Fills `buffer` with payload, and checks each block.

@@ -8,6 +8,7 @@ use super::damaged::DamagedRecords;
 use super::health::StoreHealth;
 use super::holes::close_holes;
 use super::index::{ChunkIndex as RecordIndex, IndexedRecord, Location, StopRecord, Totals};
+use super::leaf_cache::LeafCache;
 use super::lost::blank_tail;
 use super::read_ahead::LongReads;
 use super::reader::RecentReads;
@@ -54,6 +55,7 @@ pub struct StoredRecords {
     pub claims: WriteClaims,
     pub reads: ReadCounters,
     pub recent_reads: RecentReads,
+    pub leaf_cache: LeafCache,
     /// The number and size of all records. Only the flush worker changes them.
     pub totals: Mutex<Totals>,
     /// Deleted records whose space could not be freed yet.
@@ -121,6 +123,7 @@ impl StoredRecords {
             claims: WriteClaims::default(),
             reads: ReadCounters::default(),
             recent_reads: RecentReads::default(),
+            leaf_cache: LeafCache::default(),
             totals: Mutex::new(totals),
             open_holes: Mutex::new(open_holes),
             shrunk_segments: Mutex::new(empty_segments),
@@ -209,6 +212,7 @@ impl StoredRecords {
     /// Marks the record at `location` as damaged. If that is news, increments `reads.damaged`, the
     /// number of damaged chunks that reads have found.
     pub fn add_damaged(&self, key: RecordKey, location: &Location) {
+        self.leaf_cache.remove(&key);
         let is_new = self.damaged.add(key, location.sequence);
         self.reads.damaged.fetch_add(u64::from(is_new), Ordering::Relaxed);
     }
@@ -218,6 +222,9 @@ impl StoredRecords {
     /// Records that cannot be freed now are kept in `open_holes`, and the next deletion retries
     /// them.
     pub fn close_holes(&self, holes: Vec<IndexedRecord>) -> Result<(), StoreError> {
+        for hole in &holes {
+            self.leaf_cache.remove(&hole.key);
+        }
         self.shrunk_segments.lock().extend(holes.iter().map(|hole| hole.location.position.segment));
 
         let remaining_holes = close_holes(&self.segments, &self.index, self.owner, holes)

@@ -11,6 +11,7 @@ pub(crate) mod machine;
 mod many_segments;
 mod power;
 mod sectors;
+mod short_reads;
 mod zero_fill;
 
 use super::conformance::{self, InitialData, Place, chunk, content, get, put, try_open};

@@ -1,23 +1,21 @@
 //! Sends parts of stored chunks to a client or another reader.
 //!
-//! Every block is checked against its CRC when it is read from disk, so no damaged data is sent. If
-//! a later block is damaged, the stream is reset, and the reader gets an error.
+//! The chunk store checks all bytes that it reads from disk, so no damaged data is sent. If a
+//! later block is damaged, the stream is reset, and the reader gets an error.
 //!
-//! If a reader wants only some leaves of a block, the node hashes the other leaves, and sends their
-//! digests instead of their bytes.
+//! If a reader wants only some leaves of a block, the node sends the digests of the other leaves
+//! instead of their bytes.
 
 use super::read_back::check_unreadable;
 use super::{LIMITS, TransferError, on_disk};
 use crate::storage::storage_node::StorageNode;
-use bytes::Bytes;
 use dfs_core::limit::{BLOCK_BYTES, LEAF_BYTES, READS_PER_REQUEST_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::Permission;
 use dfs_core::placement::class::DiskClass;
-use dfs_core::types::checksum::{Digest, leaf_digests};
 use dfs_core::types::id::Role;
 use dfs_core::wire::chunk::{ChunkRead, FoundBytes, ReadAnswer, ReadChunks, ReadTrailer};
-use dfs_engine::chunk_store::{ChunkReader, RecordKey};
+use dfs_engine::chunk_store::{ChunkLeaves, ChunkReader, RecordKey};
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, Exchange};
 use dfs_transport::identity::PeerIdentity;
@@ -166,9 +164,8 @@ impl Reply<'_> {
         let end = read.offset.saturating_add(read.length);
 
         // Read the first piece before answering, so that damage there can still be reported as a
-        // refusal. Pieces are whole blocks, because each CRC covers one block.
-        let mut piece_offset = offset / BLOCK_BYTES * BLOCK_BYTES;
-        let (reader, mut piece) = self.open(key, piece_offset..end).await?;
+        // refusal.
+        let (reader, mut piece) = self.open(key, offset..end).await?;
         let sums = reader.sums();
         if read.length == 0 || read.offset >= sums.length {
             return Err(Refusal::Malformed.into());
@@ -182,10 +179,11 @@ impl Reply<'_> {
         self.exchange.send_message(&answer).await?;
 
         let mut siblings = Vec::new();
+        let mut next_offset = offset;
         loop {
-            let next_offset = piece_offset + piece.len() as u32;
-            let leaves = offset.saturating_sub(piece_offset)..end - piece_offset;
-            let payload = cut(&piece, leaves, &mut siblings);
+            let payload = piece.bytes;
+            next_offset += payload.len() as u32;
+            siblings.extend(piece.siblings);
             if next_offset >= end {
                 self.exchange.send_payload(payload).await?;
                 break;
@@ -194,7 +192,7 @@ impl Reply<'_> {
             // Read the next piece while sending this one.
             let (send_result, next_piece) = tokio::join!(
                 self.exchange.send_payload(payload),
-                on_disk(self.node, reader.read(next_offset, end))
+                on_disk(self.node, reader.read_leaves(next_offset..end))
             );
             send_result?;
             piece = next_piece.map_err(|error| {
@@ -207,7 +205,6 @@ impl Reply<'_> {
                 // The data has begun, so it is too late for a refusal. Break the stream instead.
                 CallError::Broken
             })?;
-            piece_offset = next_offset;
         }
         self.exchange.send_message(&ReadTrailer { siblings }).await?;
 
@@ -222,14 +219,12 @@ impl Reply<'_> {
         &mut self,
         key: RecordKey,
         range: Range<u32>,
-    ) -> Result<(ChunkReader, Bytes), TransferError> {
+    ) -> Result<(ChunkReader, ChunkLeaves), TransferError> {
         let node = self.node;
         let open_chunk = self.open_chunk.take().filter(|(open_key, _)| *open_key == key);
         let read = async {
             match open_chunk {
-                Some((_, reader)) => {
-                    reader.read(range.start, range.end).await.map(|piece| (reader, piece))
-                }
+                Some((_, reader)) => reader.read_leaves(range).await.map(|piece| (reader, piece)),
                 None => node.store.read_range(key, range).await,
             }
         };
@@ -243,21 +238,5 @@ impl Reply<'_> {
                 Err(CallError::Broken.into())
             }
         }
-    }
-}
-
-/// Returns the `leaves` of a piece, and adds the digests of its other leaves to `siblings`.
-///
-/// The range counts from the start of the piece, and may end beyond it.
-fn cut(piece: &Bytes, leaves: Range<u32>, siblings: &mut Vec<Digest>) -> Bytes {
-    let start = leaves.start as usize;
-    let end = piece.len().min(leaves.end as usize);
-    siblings.extend(leaf_digests(&piece[..start]).chain(leaf_digests(&piece[end..])));
-
-    // Copy a small part, which would keep the whole piece in memory until the peer has it.
-    if end - start < piece.len() / 2 {
-        Bytes::copy_from_slice(&piece[start..end])
-    } else {
-        piece.slice(start..end)
     }
 }

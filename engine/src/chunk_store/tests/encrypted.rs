@@ -9,6 +9,8 @@ mod long_reads;
 mod power;
 #[path = "sectors.rs"]
 mod sectors;
+#[path = "short_reads.rs"]
+mod short_reads;
 
 use super::{deletion, machine};
 use crate::chunk_store::conformance::{
@@ -122,8 +124,12 @@ async fn a_store_without_its_key_recovers_and_deletes_but_neither_reads_nor_writ
     store.until_unlocked().await;
     assert!(get(&store, chunk(0), Epoch(1)).await.unwrap() == content(0, SIZE));
 
-    // Another key opens nothing.
+    // Another key opens nothing, not even a record in the leaf cache.
+    machine.set_page_cache(true);
+    let key = RecordKey { chunk: chunk(0), epoch: Epoch(1) };
+    store.read_range(key, 0..1).await.unwrap();
     store.unlock(EncryptionKey([1; 32]));
+    assert_eq!(store.read_range(key, 0..1).await.err(), Some(StoreError::Damaged));
     assert_eq!(get(&store, chunk(0), Epoch(1)).await, Err(StoreError::Damaged));
 }
 

@@ -61,7 +61,7 @@ async fn the_first_piece_of_a_cold_chunk_is_checked() {
 
     let read = async |block: u32| {
         let start = block * BLOCK_BYTES;
-        store.read_range(key, start..start + 1).await.map(|(_, piece)| piece)
+        store.read_range(key, start..start + BLOCK_BYTES).await.map(|(_, piece)| piece.bytes)
     };
     assert!(read(10).await.unwrap() == bytes[10 * BLOCK_BYTES as usize..]);
     assert!(read(11).await.unwrap().is_empty());

@@ -45,6 +45,7 @@ struct State {
     keeps_holes: bool,
     refuse_deallocations: bool,
     is_copy_on_write: bool,
+    has_page_cache: bool,
     /// The number of calls that preallocated space.
     allocations: u64,
     zero_writes: ZeroWrites,
@@ -118,6 +119,7 @@ impl Machine {
             keeps_holes: false,
             refuse_deallocations: false,
             is_copy_on_write: false,
+            has_page_cache: false,
             allocations: 0,
             zero_writes: ZeroWrites::default(),
             capacity: 1 << 30,
@@ -249,6 +251,11 @@ impl Machine {
     /// Makes the file system claim to be copy-on-write.
     pub fn copy_on_write(&self) {
         self.0.lock().is_copy_on_write = true;
+    }
+
+    /// Sets whether reads that must not wait find their bytes in the page cache.
+    pub fn set_page_cache(&self, has_page_cache: bool) {
+        self.0.lock().has_page_cache = has_page_cache;
     }
 
     /// Returns the number of calls that preallocated space.
@@ -561,6 +568,11 @@ impl DiskFile for MachineFile {
             state.bytes_read += length as u64;
             Ok(length)
         })
+    }
+
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        let has_page_cache = self.machine.0.lock().has_page_cache;
+        has_page_cache && self.read_at(offset, buffer).is_ok_and(|length| length == buffer.len())
     }
 
     fn write_at(&self, offset: u64, pieces: &[IoSlice<'_>]) -> io::Result<()> {

@@ -6,6 +6,7 @@ pub(crate) mod flow;
 pub(crate) mod hedging;
 pub(crate) mod leader;
 pub(crate) mod leader_share;
+pub(crate) mod locality;
 pub(crate) mod own_sessions;
 pub(crate) mod peer_health;
 pub(crate) mod prepared;
@@ -34,6 +35,7 @@ use extents::SharedExtents;
 use flow::TransferWindow;
 use hedging::HedgePolicy;
 use leader::LeaderClient;
+use locality::Locality;
 use own_sessions::OwnSessions;
 use peer_health::PeerHealth;
 use prepared::PreparedStock;
@@ -62,6 +64,7 @@ pub(crate) struct ClientContext {
     pub(crate) peers: Peers,
     pub(crate) leader: LeaderClient,
     pub(crate) peer_health: Arc<PeerHealth>,
+    pub(crate) locality: Arc<Locality>,
     pub(crate) hedging: Arc<HedgePolicy>,
     pub(crate) digests: Arc<DigestCache>,
     pub(crate) sending: Arc<TransferWindow>,
@@ -99,6 +102,7 @@ impl ClientContext {
             leader,
             peers: endpoint.peers(),
             peer_health: Arc::new(PeerHealth::new()),
+            locality: Arc::new(Locality::new()),
             hedging: Arc::default(),
             digests: Arc::default(),
             harmless_losses: Arc::default(),

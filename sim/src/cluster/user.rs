@@ -84,6 +84,11 @@ impl User {
         Ok(User { machine, world, client, identity, seeds, peers, leader })
     }
 
+    /// Starts another process with this user's identity, at the address of `machine`.
+    pub fn start_beside(&self, machine: &Machine) -> Result<User, AnyError> {
+        User::start(machine.beside(self.machine.name()), self.identity.clone(), self.seeds.clone())
+    }
+
     /// Returns another client on the user's machine.
     pub fn new_client(&self, settings: ClientSettings) -> Result<Client, AnyError> {
         Ok(Client::new(&self.world, self.identity.clone(), self.seeds.clone(), settings)?)

@@ -22,6 +22,7 @@ pub mod flushes;
 pub mod growth;
 mod history;
 pub mod lease;
+pub mod locality;
 mod lock;
 pub mod losses;
 mod metadata;

@@ -201,6 +201,19 @@ impl PeerHealth {
         nodes.into_iter().take(EXCLUDED_NODES_MAX).map(|(_, node)| node).collect()
     }
 
+    /// Returns true if one of `nodes` would rank as slow beside a node that responds at once.
+    pub(crate) fn may_be_slow(&self, nodes: &[NodeId]) -> bool {
+        if nodes.is_empty() {
+            return false;
+        }
+
+        let now = self.started.elapsed();
+        let records = self.records.lock();
+        let mut latencies =
+            records.first_byte.recent(now).into_iter().chain(records.mebibyte.recent(now));
+        latencies.any(|(node, latency)| nodes.contains(&node) && is_slow(latency, Duration::ZERO))
+    }
+
     /// Returns the ranks of the nodes that were slow or failed recently. All others are good.
     pub(crate) fn ranks(&self) -> BTreeMap<NodeId, PeerRank> {
         let now = self.started.elapsed();

@@ -5,9 +5,12 @@ use crate::cluster::fault::FaultKind::{
     BadLink, Crash, Pause, PowerCut, SlowDisk, SlowLink, StallingDisk, Unplug,
 };
 use crate::scenario::stage::Nodes::{AllStorage, Holder, Storage};
+use crate::scenario::stage::locality::LocalReader;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
+        scripted("local-replica", 3, 3, local_replica)
+            .shows("A read prefers the local replica, unless its node is slow or down (26)."),
         scripted("replica-down", 3, 3, replica_down)
             .shows("A reader uses another replica if one is down (26)."),
         scripted("replica-slow", 3, 3, replica_slow)
@@ -32,6 +35,28 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("one-replica-left", 3, 3, one_replica_left)
             .shows("Any one of three replicas is enough for a reader (26)."),
     ]
+}
+
+/// A reader on the machine of storage node 2 reads from that node only while it is quick.
+async fn local_replica(stage: &Stage<'_>) {
+    // The file has six chunks. Without a preference, each node would send a third.
+    stage.upload("a", kib(384)).await;
+    stage.expect_copies("a", 3).await;
+    let reader = LocalReader::start(stage, Storage(2)).await;
+    reader.expect_local_share(stage, "a", 90..=100).await;
+
+    // The reader needs some reads to notice that the node is slow.
+    reader.set_local_delay(stage, milliseconds(100)).await;
+    reader.expect_local_share(stage, "a", 0..=60).await;
+    reader.expect_local_share(stage, "a", 0..=20).await;
+
+    // The reader returns to the node once its measurements and its connection have expired.
+    reader.set_local_delay(stage, milliseconds(1)).await;
+    stage.wait(seconds(70)).await;
+    reader.expect_local_share(stage, "a", 90..=100).await;
+
+    stage.inject(Crash, Storage(2)).await;
+    reader.expect_local_share(&stage.within(seconds(3)), "a", 0..=1).await;
 }
 
 /// A file stays readable while the first, and then the second, holder of its chunk 0 crashes.

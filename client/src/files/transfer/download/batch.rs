@@ -126,7 +126,7 @@ impl Fetcher<'_> {
 
         let mut by_node = BTreeMap::<NodeId, Vec<LocatedRead<'_>>>::new();
         for (&read, locations) in reads.iter().zip(all_locations) {
-            let mut location = locations.find_readable(read.target.index, &ranks)?;
+            let mut location = locations.find_readable(self.client, read.target.index, &ranks)?;
             location.exclude(&offline_nodes);
             let node = location.replicas.first().map_or(STRIPE, |replica| replica.node);
             by_node.entry(node).or_default().push(LocatedRead { read, location });

@@ -81,7 +81,7 @@ pub(super) async fn fetch_part(
     let stopwatch = client.world.scope.stopwatch();
     let ReadTarget { inode, blob, index, .. } = target;
     let mut failures = Failures::new();
-    let mut location = locations.find_readable(index, &client.peer_health.ranks())?;
+    let mut location = locations.find_readable(client, index, &client.peer_health.ranks())?;
     let mut is_overloaded = false;
     let mut overloaded_until = Duration::ZERO;
 
@@ -131,7 +131,7 @@ pub(super) async fn fetch_part(
         // Locate the chunk again before the next round, because a repair may have moved it.
         sleep(PEER_BACKOFF.after(round, client.world.entropy.number())).await;
         let new_locations = Box::pin(Locations::of(client, inode, blob, index.group(), 1)).await?;
-        location = new_locations.find_readable(index, &client.peer_health.ranks())?;
+        location = new_locations.find_readable(client, index, &client.peer_health.ranks())?;
     }
 
     // List only real storage nodes in the error. `STRIPE` is the pseudo node for erasure decoding.

@@ -217,31 +217,43 @@ impl Locations {
             .any(|group| group.worth_in_copies(index, |chunk, node| group.is_held(chunk, node)) > 0)
     }
 
-    /// Returns the location of a chunk that the tokens allow to read.
+    /// Returns the location of a chunk that the tokens allow to read, and prefers local replicas.
     ///
     /// # Errors
     /// [`Refusal::NotPermitted`] if the read needs a [permit](super::permit).
     pub(super) fn find_readable(
         &self,
+        client: &ClientContext,
         index: ChunkIndex,
         ranks: &BTreeMap<NodeId, PeerRank>,
     ) -> Result<Location, ClientError> {
         if self.is_concealed {
             return Err(ClientError::Refused(Refusal::NotPermitted));
         }
-        self.find(index, ranks).ok_or(ClientError::InvalidReply("a chunk of the file is missing"))
+
+        let holders = self.group_of(index).into_iter().flat_map(|group| &group.holders);
+        let addresses = holders.filter_map(|holder| {
+            Some(NodeAddress { node: holder.node, address: self.readable(holder.node)?.address })
+        });
+        let preferred =
+            client.locality.preferred_nodes(&client.world, &client.peer_health, addresses);
+
+        self.find(index, ranks, &preferred)
+            .ok_or(ClientError::InvalidReply("a chunk of the file is missing"))
     }
 
     /// Returns a chunk's location, or `None` if the leader has not sent it.
     ///
-    /// Storage nodes that `ranks` lists as slow or failed come last.
+    /// Storage nodes that `ranks` lists as slow or failed come last. Among equal nodes, the
+    /// `preferred` ones come first.
     pub(super) fn find(
         &self,
         index: ChunkIndex,
         ranks: &BTreeMap<NodeId, PeerRank>,
+        preferred: &[NodeId],
     ) -> Option<Location> {
-        let group = self.groups.iter().find(|group| group.group == index.group())?;
-        let mut location = self.find_replicas(group, index, ranks)?;
+        let group = self.group_of(index)?;
+        let mut location = self.find_replicas(group, index, ranks, preferred)?;
         let Some(parity) = group.parity.as_ref().filter(|parity| parity.shape.is_sound()) else {
             return Some(location);
         };
@@ -251,7 +263,7 @@ impl Locations {
         let (stripe, shard) = parity.shape.stripe_of(index);
         let mut others = Vec::new();
         for number in stripe.shards().filter(|number| *number != shard) {
-            if let Some(other) = self.find_replicas(group, stripe.chunk(number), ranks)
+            if let Some(other) = self.find_replicas(group, stripe.chunk(number), ranks, preferred)
                 && !other.replicas.is_empty()
             {
                 others.push(ShardLocation { number, location: other });
@@ -280,6 +292,7 @@ impl Locations {
         group: &GroupLocations,
         index: ChunkIndex,
         ranks: &BTreeMap<NodeId, PeerRank>,
+        preferred: &[NodeId],
     ) -> Option<Location> {
         let chunks = match group.parity.as_ref() {
             Some(parity) if index.group().is_parity() => &parity.chunks,
@@ -287,11 +300,10 @@ impl Locations {
         };
         let record = chunks.get(index.slot() as usize)?;
 
-        let nodes = order_replicas(group.blob.number, index, group.holders_beside(index), ranks);
-        let readable =
-            |node| self.nodes.iter().find(|(id, _)| *id == node).map(|(_, readable)| *readable);
+        let holders = group.holders_beside(index);
+        let nodes = order_replicas(group.blob.number, index, holders, ranks, preferred);
         let replicas =
-            nodes.into_iter().map(|node| Replica { node, readable: readable(node) }).collect();
+            nodes.into_iter().map(|node| Replica { node, readable: self.readable(node) }).collect();
         let chunk = ChunkId { blob: group.blob, index };
         Some(Location {
             chunk,
@@ -300,6 +312,15 @@ impl Locations {
             replicas,
             stripe: None,
         })
+    }
+
+    fn group_of(&self, index: ChunkIndex) -> Option<&GroupLocations> {
+        self.groups.iter().find(|group| group.group == index.group())
+    }
+
+    /// Returns a node's address and token, or `None` if the leader did not send them.
+    fn readable(&self, node: NodeId) -> Option<ReadableNode> {
+        self.nodes.iter().find(|(id, _)| *id == node).map(|(_, readable)| *readable)
     }
 }
 
@@ -359,7 +380,7 @@ mod tests {
         let first_group = 3;
         let locations = add(first_group, &[3, 4]).unwrap();
 
-        let location = locations.find(GroupIndex(4).chunk(0), &BTreeMap::new()).unwrap();
+        let location = locations.find(GroupIndex(4).chunk(0), &BTreeMap::new(), &[]).unwrap();
         assert_eq!(location.replicas.len(), 2);
         assert!(
             location
@@ -368,8 +389,8 @@ mod tests {
                 .all(|replica| replica.readable.is_some() == (replica.node == NodeId(1)))
         );
 
-        assert_eq!(locations.find(GroupIndex(4).chunk(1), &BTreeMap::new()), None);
-        assert_eq!(locations.find(GroupIndex(5).chunk(0), &BTreeMap::new()), None);
+        assert_eq!(locations.find(GroupIndex(4).chunk(1), &BTreeMap::new(), &[]), None);
+        assert_eq!(locations.find(GroupIndex(5).chunk(0), &BTreeMap::new(), &[]), None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -93,7 +93,7 @@ async fn fetch_intact_blocks(
                 let span =
                     FileSpan { offset: start + bytes.len() as u64, length: part.length.into() };
                 let is_offline = locations
-                    .find(index, &BTreeMap::new())
+                    .find(index, &BTreeMap::new(), &[])
                     .is_some_and(|mut location| location.exclude(&if_unreadable.offline_nodes()));
                 lost.push(LostRange { span, is_offline });
                 bytes.resize(bytes.len() + part.length as usize, 0);

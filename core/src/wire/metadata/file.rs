@@ -106,7 +106,7 @@ pub struct LocateGroups {
 
 /// Locates the first group of each of several blobs, like [`LocateGroups`].
 ///
-/// The reply omits the blobs that are gone, are read through a snapshot, or may not be read.
+/// The reply omits the blobs that are gone or may not be read. It can omit those in snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocateBlobs {
     /// At most [`LOCATE_BLOBS_MAX`](crate::limit::LOCATE_BLOBS_MAX) blobs.

@@ -1,6 +1,5 @@
 """The next holder of a lock file sees all earlier writes, whichever process releases the lock."""
 
-import os
 import subprocess
 import sys
 

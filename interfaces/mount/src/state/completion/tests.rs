@@ -2,8 +2,8 @@ use super::WriterId;
 use crate::error::WriteBackError;
 use crate::state::InodeState;
 use crate::state::tests::{Creation, created, info, stored_file};
-use dfs_client::FileInfo;
-use dfs_core::wire::metadata::{Commit, Committed};
+use dfs_client::{FileInfo, Right};
+use dfs_core::wire::metadata::{Commit, Committed, FoundEntry};
 use rustix::io::Errno;
 use tokio::time::Instant;
 
@@ -112,6 +112,13 @@ fn a_rewrite_waits_for_an_earlier_writer_only_if_that_has_written_since() {
 fn only_a_file_whose_writer_was_interrupted_in_this_mount_counts_as_abandoned() {
     for is_interrupted in [false, true] {
         let (mut state, writer) = new_file();
+        let rights = Right::Write.into();
+        state.adopt_access(&FoundEntry {
+            entry: None,
+            rights,
+            is_sealed: false,
+            is_read_only: false,
+        });
         if is_interrupted {
             state.edit().interrupt_file(writer);
         }

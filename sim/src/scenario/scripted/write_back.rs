@@ -140,6 +140,12 @@ async fn meets_full_metadata(stage: &Stage<'_>) {
 /// Checks that a mount does not append twice if the reply to its commit is lost.
 async fn misses_reply(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
+
+    // Connect to all storage nodes. A stalled handshake would send the upload back to the leader.
+    for _ in 0..16 {
+        stage.call(&mut tree, MountA, [WriteFile("/other".into(), "x".into())]).await;
+    }
+
     let prepare = [
         Open(1, "/log".into(), Access::APPEND),
         Write(1, 0, "a".into()),

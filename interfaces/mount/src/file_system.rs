@@ -14,7 +14,7 @@ use crate::interface::{
     Opened, SpaceUse, WriteOrigin,
 };
 use crate::kernel::OpenFile;
-use crate::names::{Names, OpenDirectory};
+use crate::names::OpenDirectory;
 use crate::settings::MountSettings;
 use crate::state::Author;
 use crate::state::permissions::ROOT_USER;
@@ -37,6 +37,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::time::Instant;
+
+/// Why the kernel asks for attributes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AttributeUse {
+    Stat,
+    Read,
+}
 
 /// A file system that is backed by a cluster. Clones share their state.
 ///
@@ -227,7 +234,7 @@ impl FileSystem {
     pub async fn attributes(&self, inode: InodeNumber) -> Result<Attributes, Errno> {
         self.volume.names.handle_attribute_request(self.caller.thread);
         let inode = self.volume.names.inode(inode, self.caller).await?;
-        let attributes = self.current_attributes(&inode, Names::finish_attribute_request).await?;
+        let attributes = self.current_attributes(&inode, AttributeUse::Stat).await?;
 
         // `stat` works on an unreadable file.
         let _ = self.volume.reading.announce_growth(&inode, attributes.size).await;
@@ -237,16 +244,22 @@ impl FileSystem {
     async fn current_attributes(
         &self,
         inode: &Arc<Inode>,
-        show: fn(&Names, &Inode) -> Attributes,
+        purpose: AttributeUse,
     ) -> Result<Attributes, Errno> {
         let request = inode.state.lock().kernel().begin_request();
         let since = self.volume.names.begin_attribute_request(inode);
         self.root.update(inode, since).await?;
+        let keeps_pages =
+            purpose == AttributeUse::Read && self.volume.kernel.drop_written_pages(inode).await;
         self.volume.kernel.drop_unnoticed_stale_pages(inode).await;
 
         drop(request);
         inode.state.lock().kernel_mut().handle_asked(self.caller.thread, Instant::now());
-        let mut attributes = show(&self.volume.names, inode);
+        let mut attributes = if keeps_pages {
+            self.volume.names.attributes_before_read(inode)
+        } else {
+            self.volume.names.finish_attribute_request(inode)
+        };
         if self.root.is_unconfirmed(attributes.number) {
             attributes.valid = Duration::ZERO;
         }
@@ -264,7 +277,7 @@ impl FileSystem {
         handle: HandleNumber,
     ) -> Result<Attributes, Errno> {
         let inode = self.volume.names.inode(inode, self.caller).await?;
-        let attributes = self.current_attributes(&inode, Names::attributes_before_read).await?;
+        let attributes = self.current_attributes(&inode, AttributeUse::Read).await?;
 
         // Run the check only if the handle is known and belongs to this inode.
         if let Ok(file) = self.volume.kernel.file(handle)

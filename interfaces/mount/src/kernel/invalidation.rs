@@ -154,6 +154,33 @@ impl Kernel {
         let _ = self.context.world.scope.blocking(move || kernel.drop_pages(number, span)).await;
     }
 
+    /// Drops the pages that programs have written, so that the kernel may keep all others.
+    ///
+    /// Returns false if it must not keep them, and has dropped nothing.
+    pub async fn drop_written_pages(&self, inode: &Inode) -> bool {
+        let (last_write, spans) = {
+            let state = inode.state.lock();
+            if state.shown().old_mtime().is_none() {
+                return false;
+            }
+            state.kernel().kept_pages.written_spans()
+        };
+
+        if !spans.is_empty()
+            && let Some(kernel) = self.cache.get().cloned()
+        {
+            let number = inode.number();
+            let drop_pages = move || {
+                for span in spans {
+                    kernel.drop_pages(number, span);
+                }
+            };
+            let _ = self.context.world.scope.blocking(drop_pages).await;
+            inode.state.lock().kernel_mut().kept_pages.handle_dropped(last_write);
+        }
+        true
+    }
+
     /// Makes the kernel write back a file's dirty mapped pages, by invalidating them.
     pub async fn flush_mapping(&self, file: &OpenFile) {
         if file.is_writer && file.can_use_pages() {

@@ -148,10 +148,11 @@ impl InodeState {
         ownership: Ownership,
         now: Instant,
     ) -> Attributes {
-        let Some(modified) = self.take_old_mtime() else {
+        let Some(modified) = self.shown().old_mtime() else {
             return self.show(number, ownership, now);
         };
 
+        self.kernel.kept_pages.handle_old_mtime();
         self.handle_shown(modified, Duration::ZERO, now);
         Attributes { modified, ..self.describe(number, ownership, Duration::ZERO) }
     }

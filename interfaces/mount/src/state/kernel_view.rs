@@ -40,7 +40,7 @@ pub struct KernelView {
     may_have_older_pages: bool,
     /// True if the kernel has read bytes, and may still have them.
     has_read: bool,
-    pub(super) kept_pages: KeptPages,
+    pub kept_pages: KeptPages,
     /// The attributes that the kernel received last.
     shown: Option<ShownAttributes>,
     /// Until when the kernel may use these attributes without asking.
@@ -246,22 +246,11 @@ impl KernelView {
 }
 
 impl InodeState {
-    /// Returns the kernel's outdated mtime, if showing it again keeps pages that are worth it.
-    pub(super) fn take_old_mtime(&mut self) -> Option<FileTime> {
-        let old_mtime = self.kernel.shown?.modified;
-
-        // A cached read that overlaps a queued direct write can leave an old page behind.
-        let are_pages_current = self.kernel.can_keep_pages() && !self.handles.has_direct_writer();
-        let would_drop_them = old_mtime != self.shown().attributes().modified;
-        (are_pages_current && would_drop_them && self.kernel.kept_pages.take_reply())
-            .then_some(old_mtime)
-    }
-
     /// Records that the kernel gets the attributes with the mtime `modified`, for `cache_time`.
     pub(super) fn handle_shown(&mut self, modified: FileTime, cache_time: Duration, now: Instant) {
         let size = self.size();
         if self.kernel.shown.is_none_or(|shown| shown.modified != modified) {
-            self.kernel.kept_pages = KeptPages::default();
+            self.kernel.kept_pages.handle_new_mtime();
         }
         if self.kernel.shown.is_none_or(|shown| (shown.size, shown.modified) != (size, modified)) {
             self.kernel.announced_generation = self.kernel.content_generation;
@@ -313,6 +302,17 @@ impl InodeState {
 }
 
 impl Shown<'_> {
+    /// Returns the kernel's outdated mtime, if its unwritten pages are current and worth keeping.
+    pub fn old_mtime(&self) -> Option<FileTime> {
+        let old_mtime = self.kernel.shown?.modified;
+
+        // Direct I/O would only pay for it.
+        let is_direct = self.handles.has_direct_reader() || self.handles.has_direct_writer();
+        let is_useful = !is_direct && self.kernel.kept_pages.are_worth_keeping();
+        (is_useful && self.kernel.can_keep_pages() && old_mtime != self.attributes().modified)
+            .then_some(old_mtime)
+    }
+
     /// Returns true if the kernel cached attributes of this file after `time` that are outdated.
     ///
     /// It keeps them instead of those in the reply to a request from `time`.

@@ -251,7 +251,9 @@ impl Editor<'_> {
         }
 
         self.handle_kernel_size(kernel_offset + (range.end - range.start));
-        self.kernel.kept_pages.handle_write();
+        if self.kernel.has_read() {
+            self.kernel.kept_pages.handle_write(range.clone().into());
+        }
 
         // The kernel's page cache is wrong if the write bypassed it, or landed at another offset
         // than the kernel expects.

@@ -29,8 +29,12 @@ use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use unhandled_replies::UnhandledReplies;
 use unverified_files::UnverifiedFiles;
+
+/// Far fewer than the background requests that the kernel may have in flight.
+const CACHE_UPDATES_MAX: usize = 64;
 
 /// The kernel's handles and caches.
 pub struct Kernel {
@@ -43,6 +47,8 @@ pub struct Kernel {
     unhandled_replies: Mutex<UnhandledReplies>,
     /// Held during [`Kernel::fence_old_replies`].
     fence_turn: tokio::sync::Mutex<()>,
+    /// Bounds the requests that wait in [`Kernel::update_cache`].
+    cache_updates: Semaphore,
 }
 
 impl Kernel {
@@ -55,6 +61,7 @@ impl Kernel {
             unverified_files: Mutex::new(UnverifiedFiles::new(context.leases.recalls())),
             unhandled_replies: Mutex::default(),
             fence_turn: ().into(),
+            cache_updates: Semaphore::new(CACHE_UPDATES_MAX),
         })
     }
 

@@ -32,8 +32,9 @@ use std::sync::atomic::Ordering;
 
 /// The most background requests that the kernel may have in flight: read-ahead and direct I/O.
 ///
-/// They are shared by all files, so one guest's stalled queue of 128 must not use them up.
-const BACKGROUND_REQUESTS_MAX: u16 = 256;
+/// They are shared by all files, so a few guests' stalled queues of 128 must not use them up. Each
+/// can be a write of 1 MiB that waits in a temporary file.
+const BACKGROUND_REQUESTS_MAX: u16 = 1024;
 
 fn inode(number: INodeNo) -> InodeNumber {
     InodeNumber(number.0)

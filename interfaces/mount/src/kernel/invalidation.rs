@@ -127,7 +127,11 @@ impl Kernel {
             let state = file.inode.state.lock();
             state.handles().has_several() || (file.can_map && state.kernel().has_read())
         };
-        if may_use_pages {
+
+        // An invalidation waits for read-ahead, which waits for one of the kernel's background
+        // slots. Queued writes must not fill them all. Without a permit, the next read sees the new
+        // mtime, and a background job updates mappings.
+        if may_use_pages && let Ok(_permit) = self.cache_updates.try_acquire() {
             self.drop_outdated_cache(&file.inode).await;
         }
     }

@@ -29,14 +29,14 @@ impl FileSystem {
         steps: impl Future<Output = Result<(), Errno>>,
     ) -> Result<(), Errno> {
         let file = self.volume.kernel.file(handle)?;
-        let flags = file.direct_flags(origin);
-        let unfinished = flags.map(|_| UnfinishedWrite(&file));
-        if flags.is_some_and(|flags| flags & libc::O_DIRECT != 0) {
+        let flags = file.direct_flags(origin).unwrap_or(0);
+        let unfinished = (flags & libc::O_DIRECT != 0).then(|| {
             file.inode.state.lock().add_direct_writer();
-        }
+            UnfinishedWrite(&file)
+        });
 
         // Other writes have offsets, and could not share a commit if they took turns.
-        let is_append = flags.is_some_and(|flags| flags & libc::O_APPEND != 0);
+        let is_append = flags & libc::O_APPEND != 0;
         let _turn = if is_append { Some(file.append_turn.lock().await) } else { None };
 
         steps.await?;
@@ -45,7 +45,7 @@ impl FileSystem {
     }
 }
 
-/// Returns false if a truncation through `file` must be skipped, because Linux may have sent it.
+/// Returns false if Linux may have sent this truncation, and the file already has that size.
 ///
 /// Fails with `ESTALE` if such a truncation could remove another machine's data.
 pub(super) async fn admit_truncation(
@@ -56,14 +56,11 @@ pub(super) async fn admit_truncation(
     if !file.has_failed_write.swap(false, Ordering::Relaxed) {
         return Ok(true);
     }
-    if size == file.inode.size() {
-        return Ok(false);
-    }
 
     file.inode.state.lock().doubt(Instant::now());
     files.volume.reading.confirm(&file.inode).await?;
 
     let state = file.inode.state.lock();
     let is_risky = size < state.size() && state.kernel().has_remote_change(file.opened_at);
-    if is_risky { Err(Errno::STALE) } else { Ok(true) }
+    if is_risky { Err(Errno::STALE) } else { Ok(size != state.size()) }
 }

@@ -33,7 +33,7 @@ pub struct OpenFile {
     pub is_mapped: AtomicBool,
     /// True if its subqueue has dropped changes that were made under a lock. The next unlock fails.
     pub has_loss_under_lock: AtomicBool,
-    /// True from the failure of a direct write until the next truncation through this handle.
+    /// True from the failure of a write with `O_DIRECT` until the next truncation.
     pub has_failed_write: AtomicBool,
     /// Keeps the parts of a direct append in order.
     pub append_turn: tokio::sync::Mutex<()>,

@@ -2,7 +2,7 @@
 
 use super::reply::{Reply, XattrValue};
 use super::tasks::{KernelRequests, caller_of};
-use super::{lock, process, set_id};
+use super::{lock, process, set_id, signal};
 use crate::fuse::lock::IfLocked;
 use crate::fuse::mount_point::{TASKS_ATTRIBUTE, describe_tasks};
 use crate::fuse::tasks::SetId;
@@ -64,6 +64,14 @@ fn new_time(time: TimeOrNow) -> NewTime {
 }
 
 impl KernelRequests {
+    /// Returns the process of a request that may be queued, or else 0. `None` after a panic.
+    fn submitter(&self, request: &Request, flags: OpenFlags) -> Option<u32> {
+        if flags.0 & libc::O_DIRECT == 0 {
+            return Some(0);
+        }
+        self.scope.run_request(|| self.processes.process_of(request.pid())).ok()
+    }
+
     fn serve_attributes(
         &self,
         request: &Request,
@@ -387,8 +395,9 @@ impl Filesystem for KernelRequests {
         reply: ReplyData,
     ) {
         let span = FileSpan { offset, length: length.into() };
+        let Some(submitter) = self.submitter(request, flags) else { return };
         self.serve(request, reply, async move |files| {
-            files.read(handle_number(handle), span, flags.0).await
+            signal::until_exit(submitter, files.read(handle_number(handle), span, flags.0)).await
         });
     }
 
@@ -419,6 +428,9 @@ impl Filesystem for KernelRequests {
             return;
         };
 
+        let Some(submitter) = self.submitter(request, flags) else { return };
+        let submitter = if is_from_mapping { 0 } else { submitter };
+
         let clears_set_id = kind.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let caller = Caller { process, thread, clears_set_id, ..caller_of(request) };
         self.serve_thread(thread, reply, async move |files| {
@@ -427,7 +439,8 @@ impl Filesystem for KernelRequests {
                 set_id::before_change(&files, inode(number)).await?;
                 files.write(handle_number(handle), offset, bytes, origin).await
             };
-            files.run_write(handle_number(handle), origin, steps).await.map(|()| length)
+            let write = files.run_write(handle_number(handle), origin, steps);
+            signal::until_exit(submitter, write).await.map(|()| length)
         });
     }
 

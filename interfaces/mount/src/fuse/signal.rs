@@ -8,6 +8,7 @@
 //! requests do not name the signal, and are sent only for the first one.
 
 use libc::{SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH};
+use rustix::io::Errno;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -25,6 +26,36 @@ pub async fn pending(thread: u32) {
             return;
         }
     }
+}
+
+/// Runs a request that may be queued, and interrupts it if `process` exits. Process 0 never does.
+///
+/// The thread that submitted it may be gone by then, and Linux makes the last one wait for it.
+pub async fn until_exit<T>(
+    process: u32,
+    request: impl Future<Output = Result<T, Errno>>,
+) -> Result<T, Errno> {
+    let exit = async {
+        loop {
+            sleep(INTERVAL).await;
+            if is_exiting(process) {
+                return Err(Errno::INTR);
+            }
+        }
+    };
+
+    tokio::select! {
+        biased;
+        outcome = request => outcome,
+        outcome = exit, if process != 0 => outcome,
+    }
+}
+
+/// Returns true if all threads of a process have given up their memory: proc_pid_statm(5).
+fn is_exiting(process: u32) -> bool {
+    let Ok(threads) = std::fs::read_dir(format!("/proc/{process}/task")) else { return false };
+    let sizes = threads.flatten().flat_map(|thread| std::fs::read(thread.path().join("statm")));
+    sizes.map(|sizes| sizes.starts_with(b"0 ")).reduce(|a, b| a && b).unwrap_or(false)
 }
 
 /// Returns true if a thread's status shows a pending fatal signal: proc_pid_status(5).

@@ -132,7 +132,7 @@ async fn two_dead_nodes(stage: &Stage<'_>) {
 
 /// Kills two of five nodes, and checks that chunks with only one replica left are repaired first.
 async fn fewest_first(stage: &Stage<'_>) {
-    stage.upload_many("many", 240, 1000).await;
+    stage.upload_many("many", 240, 8000).await;
     stage.until_healthy().await;
 
     stage.inject(PowerCut, Storage(1)).await;
@@ -143,6 +143,7 @@ async fn fewest_first(stage: &Stage<'_>) {
     // Slow down repair, so that its order can be observed.
     for id in 3..=5 {
         stage.inject(SlowDisk, Storage(id)).await;
+        stage.narrow_link(Storage(id), 1_000).await;
     }
     stage.wait(seconds(20)).await;
 

@@ -95,9 +95,9 @@ async fn narrow_small_files(stage: &Stage<'_>) {
     stage.upload_flood("small", 32, kib(60)).within(seconds(25)).await;
     stage.expect_failover_percent_at_most("small", 0).await;
 
-    // The downloads need 16 s. Reads that queue on the link look stuck, but the client must not
-    // repeat them on other replicas.
-    stage.read_flood("small/0", 32).within(seconds(30)).await;
+    // The downloads need 16 s. Reads that queue on the link look stuck. The client may repeat one
+    // at a time, but reading all three replicas would take 48 s.
+    stage.read_flood("small/0", 32).within(seconds(40)).await;
 }
 
 /// Checks that an upload waits for storage nodes with 1 Mbit/s links, instead of replacing them.

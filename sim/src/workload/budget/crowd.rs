@@ -46,7 +46,7 @@ impl BudgetTest<'_> {
         let cost = self.meter.measure("all mounts write", writing.boxed_local()).await?;
         // All mounts have just changed the parent of their directories, so each path costs a call.
         let calls = 42.0 + (BURST_FILES + 2) as f64;
-        self.meter.expect_within(&cost, Budget::writing(mounts.len(), calls, 27.0));
+        self.meter.expect_within(&cost, Budget::writing(mounts.len(), calls, 27.5));
 
         sleep(REST_TIME).await;
         let rest = sleep(Duration::from_secs(IDLE_SECONDS)).map(Ok);

@@ -57,6 +57,7 @@ pub(super) async fn admit_truncation(
         return Ok(true);
     }
 
+    file.check()?;
     file.inode.state.lock().doubt(Instant::now());
     files.volume.reading.confirm(&file.inode).await?;
 

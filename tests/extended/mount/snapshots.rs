@@ -22,7 +22,7 @@ fn restoring_a_part_finds_its_hard_links_and_changes_nothing_outside() {
         for name in single p/a p/b; do is old $DFS cat $PREFIX/t/$name; done; is new $DFS cat $PREFIX/t/q/first
         soon grep -q old t/p/a; soon test t/p/a -ef t/p/b
         mkdir t/gone; chmod 700 t/gone; $DFS snapshot create $PREFIX/t later; $DFS rm -r -y $PREFIX/t/gone; $DFS mv $PREFIX/t $PREFIX/moved
-        $DFS undelete -r $PREFIX/t/gone; is old $DFS cat $PREFIX/moved/.snapshots/s/p/a"#;
+        $DFS undelete -r $PREFIX/moved/gone; is old $DFS cat $PREFIX/moved/.snapshots/s/p/a"#;
     Mounted::shared().run(script);
 }
 

@@ -26,3 +26,14 @@ for length, other_bytes in ((MIB, 7 * MIB // 2), (6 * MIB, MIB), (6 * MIB, 0)):
     assert stored.startswith(content), f"{len(stored)} of {len(content)} bytes remain"
     if not other_bytes:
         assert_equal(stored, content)
+
+# An appender's own truncation is neither refused nor skipped.
+(FIRST / "q/f").write_bytes(b"start")
+other = os.open(SECOND / "q/f", os.O_WRONLY | os.O_APPEND)
+file = os.open(FIRST / "q/f", os.O_WRONLY | os.O_APPEND)
+os.write(other, b"x" * (7 * MIB // 2))
+os.close(other)
+assert_fails(errno.EDQUOT, os.write, file, bytes(MIB))
+os.ftruncate(file, 5)
+os.close(file)
+assert_equal((SECOND / "q/f").read_bytes(), b"start")

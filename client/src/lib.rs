@@ -112,6 +112,7 @@ pub use files::transfer::memory::{MemoryPool, TransferMemory};
 pub use files::transfer::progress::{AlreadyStored, Progress};
 pub use files::transfer::upload::{ParentCheck, Resume, StageRequest, UploadRequest};
 pub use files::tree::Tree;
+pub use files::tree::feed::FeedReader;
 pub use files::tree::listing::{ListedName, Listing, SnapshotCheck};
 pub use files::tree::snapshot::{SnapshotError, Snapshots};
 pub use files::tree::snapshot_usage::SnapshotUsage;
@@ -126,7 +127,8 @@ pub use dfs_core::types::shell_command::{PROGRAM, ShellCommand};
 pub use dfs_core::types::time::WallTime;
 pub use dfs_core::types::unit::ChunkSize;
 pub use dfs_core::wire::metadata::{
-    FileInfo, FilePath, FileTarget, Principal, Right, Rights, Signer,
+    FeedCursor, FeedEntry, FeedEvent, FeedStart, FileInfo, FilePath, FileTarget, Principal, Right,
+    Rights, Signer,
 };
 pub use dfs_transport::identity::Identity;
 pub use dfs_transport::world::World;

@@ -5,6 +5,7 @@
 
 pub mod backoff;
 mod delegation;
+mod feed;
 mod joining;
 mod object;
 mod read_lease;
@@ -12,6 +13,7 @@ mod repair;
 mod sign_on;
 
 pub use delegation::*;
+pub use feed::*;
 pub use joining::*;
 pub use object::*;
 pub use read_lease::*;

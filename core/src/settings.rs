@@ -84,6 +84,10 @@ pub struct ClusterSettings {
     pub sign_in_pause_ms: u64,
     /// 1 if the health checks expect the hosts, racks and zones of removed storage nodes too.
     pub warn_if_shrunk: u64,
+    /// How long the feed of a watched directory keeps an event, in milliseconds of cluster time.
+    pub feed_kept_ms: u64,
+    /// The size at which the feed of a watched directory drops its oldest events, in MiB.
+    pub feed_max_mib: u64,
     /// A setting for tests only. It belongs to
     /// [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL).
     pub trial_note_max: u64,
@@ -168,6 +172,8 @@ impl Default for ClusterSettings {
             remote_metrics: 0,
             sign_in_pause_ms: 30 * 24 * 60 * 60 * 1000,
             warn_if_shrunk: 1,
+            feed_kept_ms: 7 * 24 * 60 * 60 * 1000,
+            feed_max_mib: 256,
             trial_note_max: 1_000,
             is_encrypted: false,
         }

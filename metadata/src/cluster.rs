@@ -2,6 +2,7 @@
 
 pub mod allotment;
 pub mod event;
+pub mod feed;
 pub mod history;
 pub mod lease_holder;
 pub mod membership;

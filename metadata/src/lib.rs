@@ -10,8 +10,8 @@
 //! records.
 //!
 //! Each folder imports only from those before it: `repair`, `table`, `record`, `state`, `cluster`,
-//! `blob`, `inode`, `session`, `tree`, `commit`, `object`, `replica`, `access`, `identity`,
-//! `bucket`, `snapshot`, `reference`, `delegation`, `mirror`, `query`, `upkeep`, `log`,
+//! `blob`, `inode`, `session`, `tree`, `commit`, `object`, `replica`, `access`, `feed`,
+//! `identity`, `bucket`, `snapshot`, `reference`, `delegation`, `mirror`, `query`, `upkeep`, `log`,
 //! `read_lease`, `lease`, `backup`, `prepared`, `level_4`.
 //!
 //! [`repair`] and [`lease`] are not part of the state machine. The leader keeps them in memory.
@@ -34,7 +34,8 @@
 //! remembered. Exceptions are short ranges: the extents that a commit changes, the links of one
 //! file, the users of one blob, the files of one session, the removals of one name, the versions of
 //! one object, the parts of one multipart upload, the invitations, the keys of one host, the
-//! directories of one delegation, and the keys awaiting admission.
+//! directories of one delegation, the watches of one user or below one directory, and the keys
+//! awaiting admission.
 //!
 //! Other modules judge the health of nodes ([`dfs_core::health::liveness`]) and choose nodes for new chunks
 //! ([`dfs_core::placement`]).
@@ -50,6 +51,7 @@ mod bucket;
 mod cluster;
 mod commit;
 mod delegation;
+mod feed;
 mod identity;
 mod inode;
 pub mod inspect;
@@ -86,6 +88,7 @@ pub use bucket::catalog::{find_bucket, list_buckets, show_bucket};
 pub use bucket::lifecycle::{ExpireObjects, LifecyclePass};
 pub use bucket::mode::{OpenBuckets, open_buckets};
 pub use cluster::event::RecordEvents;
+pub use cluster::feed::changed_feeds;
 pub use cluster::history::{ConfirmPosition, has_position};
 pub use cluster::lease_holder::{AddLeaseHolder, RemoveLeaseHolders, lease_holders};
 pub use cluster::membership::{Initialise, RegisterNode, excused_members};
@@ -107,6 +110,11 @@ pub use commit::upload::{CreateUpload, CreatedUpload};
 pub use delegation::lifetime::{ForgetDelegations, RevokeDelegation};
 pub use delegation::query::{changed_delegations, delegations, has_delegations, list_delegations};
 pub use dfs_core::model::{ExpireSession, ForgetLocks, ForgetSessions};
+pub use feed::expiry::{ExpireFeeds, due_feed_expiries};
+pub use feed::moved::list_moved_files;
+pub use feed::reader::{read_audit_feed, read_feed};
+pub use feed::watch::{RenewWatch, list_watches};
+pub use feed::writer::tracked_open_files;
 pub use identity::access_key::{AddAccessKey, access_key, lacks_key_secret};
 pub use identity::access_key_request::{export_key_secret, list_access_keys, seal_access_key};
 pub use identity::admission::{

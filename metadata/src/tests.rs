@@ -443,6 +443,7 @@ pub fn request_key(request: u128, first_tried_ms: u64) -> RequestKey {
         time,
         operation,
         session: None,
+        program: None,
     }
 }
 

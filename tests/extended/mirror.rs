@@ -680,7 +680,14 @@ where
 
     let first_tried = peer.call(&leader, &ShowTime {}).await.unwrap().time;
     let id = RequestId(dfs_client::World::production("test").entropy.wide_number());
-    let key = RequestKey { id, first_tried, time: FileTime(1), operation: OperationId(1), session };
+    let key = RequestKey {
+        id,
+        first_tried,
+        time: FileTime(1),
+        operation: OperationId(1),
+        session,
+        program: None,
+    };
     peer.call(&leader, &Once { key, request }).await.unwrap()
 }
 

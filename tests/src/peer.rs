@@ -71,6 +71,7 @@ impl TestPeer {
             time,
             operation: OperationId(number),
             session: None,
+            program: None,
         };
 
         let replication = upload.is_some().then_some(1);

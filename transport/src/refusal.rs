@@ -4,6 +4,7 @@
 //! transfer. The advice for all others is in the client's layer `operator`.
 
 use dfs_core::advice;
+use dfs_core::model::FeedRefusal;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::advice::Advice;
 use dfs_core::types::shell_command::ShellCommand;
@@ -49,6 +50,9 @@ pub fn explain_refusal(refusal: &Refusal) -> Advice {
                 .option("--issuer", &identity.issuer)
                 .option("--subject", &identity.subject)
         ),
+        Refusal::Feed(FeedRefusal::NotWatched) => {
+            advice!("somebody who may manage it can start that with {}", "watches add")
+        }
         _ => return refusal.to_string().into(),
     };
     advice!("{refusal}; {}", step)

@@ -1,4 +1,4 @@
-//! `LifecycleActor`: applies the buckets' lifecycle rules.
+//! `LifecycleActor`: applies the buckets' lifecycle rules, and expires the feeds of changes.
 //!
 //! The rules expire objects, older versions and multipart uploads. On the leader, the actor's task
 //! reads all buckets in a [`PacedScan`], which the next leader resumes. A stale local read
@@ -13,7 +13,7 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::types::task::TaskName;
 use dfs_engine::raft::RaftHandle;
 use dfs_metadata::repair::scan::PacedScan;
-use dfs_metadata::{ExpireObjects, LifecyclePass};
+use dfs_metadata::{self as meta, ExpireObjects, LifecyclePass};
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::collections::VecDeque;
@@ -24,6 +24,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 const START_DELAY: Duration = Duration::from_secs(30);
 /// The pause after a failed read or write.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// The pause between two searches for what has expired in the feeds.
+const FEED_PAUSE: Duration = Duration::from_secs(10);
 /// How often a waiting task checks the leadership.
 const TICK: Duration = Duration::from_secs(1);
 /// Maximum number of pages that are kept for later, because a mount has their directories.
@@ -48,18 +50,48 @@ pub struct LifecycleArguments {
 
 impl Actor for LifecycleActor {
     type Msg = LifecycleMessage;
-    type State = OwnedTask<()>;
+    type State = [OwnedTask<()>; 2];
     type Arguments = LifecycleArguments;
 
     async fn pre_start(
         &self,
         _: ActorRef<LifecycleMessage>,
         arguments: LifecycleArguments,
-    ) -> Result<OwnedTask<()>, ActorProcessingErr> {
-        Ok(arguments
-            .scope
-            .clone()
-            .spawn_permanent(TaskName::Lifecycle, expire_regularly(arguments)))
+    ) -> Result<Self::State, ActorProcessingErr> {
+        let scope = arguments.scope.clone();
+        let raft = arguments.raft.clone().without_barriers();
+        Ok([
+            scope.spawn_permanent(TaskName::Lifecycle, expire_regularly(arguments)),
+            scope.spawn_permanent(TaskName::FeedExpiry, expire_feeds_regularly(raft)),
+        ])
+    }
+}
+
+/// Expires events, watches and silent writers whenever this node is the leader.
+async fn expire_feeds_regularly(raft: RaftHandle) -> ! {
+    loop {
+        sleep(FEED_PAUSE).await;
+        if raft.is_leader()
+            && let Err(refusal) = expire_feeds(&raft).await
+        {
+            tracing::debug!(%refusal, "failed to expire the feeds");
+        }
+    }
+}
+
+/// Writes log entries until nothing is left that was due at the start.
+async fn expire_feeds(raft: &RaftHandle) -> Result<(), Refusal> {
+    raft.check_history()?;
+    let now = raft.cluster_time();
+
+    loop {
+        let commands = raft.read_local(move |view| meta::due_feed_expiries(view, now)).await?;
+        if commands.is_empty() {
+            return Ok(());
+        }
+        for command in commands {
+            raft.write(command).await?;
+        }
     }
 }
 

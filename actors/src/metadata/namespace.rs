@@ -41,12 +41,12 @@ use dfs_core::limit::{
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    ClusterStatus, EndLeases, ExplainChunks, FindLostFiles, FindReferences, ForwardRequest,
-    ListClaims, ListDegradedFiles, ListDelegations, ListEvents, ListInSnapshot, ListNodes,
-    ListQuotas, ListRoots, ListSessions, ListWriters, LocateBlobs, LocateGroups, NodeHistory,
-    OpenInSnapshot, PermitRead, RenewLeases, RenewSession, ReportHost, ReportLocatedHost,
-    ReportMirror, ReportWrites, ShowMirror, ShowService, ShowSettings, ShowSpace, ShowTime,
-    StartLeases, SurveyCoding, WhoLeads,
+    ClusterStatus, EndLeases, ExplainChunks, FindLostFiles, FindReferences, FollowFeed,
+    ForwardRequest, ListClaims, ListDegradedFiles, ListDelegations, ListEvents, ListInSnapshot,
+    ListNodes, ListQuotas, ListRoots, ListSessions, ListWriters, LocateBlobs, LocateGroups,
+    NodeHistory, OpenInSnapshot, PermitRead, ReadFeed, RenewLeases, RenewSession, ReportHost,
+    ReportLocatedHost, ReportMirror, ReportWrites, ShowMirror, ShowService, ShowSettings,
+    ShowSpace, ShowTime, StartLeases, SurveyCoding, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
@@ -104,6 +104,8 @@ const STORED_STATE_METHODS: &[u8] = &[
     ExplainChunks::METHOD,
     FindReferences::METHOD,
     SurveyCoding::METHOD,
+    ReadFeed::METHOD,
+    FollowFeed::METHOD,
 ];
 
 /// Returns true if a request shows no file, and must not be delayed by a silent lease holder.

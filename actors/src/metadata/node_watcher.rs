@@ -483,6 +483,7 @@ async fn drain(arguments: WatcherArguments, disk: FailingDisk) {
         time,
         operation,
         session: None,
+        program: None,
     };
 
     if raft.write(key.of(SetNodeMode { node, mode: NodeMode::Draining })).await.is_ok() {

@@ -166,7 +166,14 @@ impl ClientContext {
         let first_tried = self.leader.time().await?;
         let id = RequestId(self.world.entropy.wide_number());
         let time = self.world.wall_clock.now().into();
-        Ok(RequestKey { id, first_tried, time, operation: self.new_operation(), session: None })
+        Ok(RequestKey {
+            id,
+            first_tried,
+            time,
+            operation: self.new_operation(),
+            session: None,
+            program: None,
+        })
     }
 
     /// Aborts a failed upload, so that it no longer counts against quotas.

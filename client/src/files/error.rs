@@ -14,8 +14,8 @@ use dfs_core::types::name::{FileName, InvalidName};
 use dfs_core::types::range::BeyondEnd;
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::{
-    BucketRefusal, Commit, CommitMode, CommitTarget, FilePath, FileTarget, QuotaExcess,
-    SignOnRefusal, SnapshotRefusal, UploadTarget,
+    BucketRefusal, Commit, CommitMode, CommitTarget, FeedRefusal, FilePath, FileTarget,
+    QuotaExcess, SignOnRefusal, SnapshotRefusal, UploadTarget,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::BindError;
@@ -386,6 +386,7 @@ impl ClientError {
             ClientError::Refused(Refusal::SignOn(SignOnRefusal::UnknownIssuer)) => {
                 ErrorKind::NotFound
             }
+            ClientError::Refused(Refusal::Feed(FeedRefusal::NotWatched)) => ErrorKind::NotFound,
             ClientError::Refused(Refusal::Bucket(refusal)) => ErrorKind::of_bucket(refusal),
             ClientError::Refused(refusal) if refusal.is_retryable() => ErrorKind::Unavailable,
             ClientError::NoSeeds
@@ -613,6 +614,7 @@ fn describe_refusal(refusal: &Refusal) -> String {
         Refusal::AccessDenied { .. }
         | Refusal::Bucket(_)
         | Refusal::SignOn(_)
+        | Refusal::Feed(_)
         | Refusal::UserPaused { .. }
         | Refusal::DisksFull { .. }
         | Refusal::DisksFullWithSnapshots { .. }

@@ -2,6 +2,7 @@
 //!
 //! The changes that must follow a mount's deferred changes are in the module `change`.
 
+pub(crate) mod feed;
 pub(crate) mod listing;
 mod lost_files;
 pub(crate) mod snapshot;
@@ -23,9 +24,9 @@ use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AttributeChange, DeleteFile, DeleteFiles, DeletedPage, EntryPage, ExtendedChange, Extent,
     ExtentList, FileInfo, FileTarget, FindEntry, FoundEntry, GroupPage, ListDeleted, ListEntry,
-    ListFiles, ListLevel, ListUploads, LocateGroups, Once, OpenEntry, OpenedEntry, Replication,
-    ReportStoppedQueue, RequestKey, ReserveInodes, SetAttributes, ShowReplication, StatFile,
-    UploadList,
+    ListFiles, ListLevel, ListUploads, LocateGroups, Once, OpenEntry, OpenedEntry, Program,
+    Replication, ReportStoppedQueue, RequestKey, ReserveInodes, SetAttributes, ShowReplication,
+    StatFile, UploadList,
 };
 use listing::Listing;
 use std::ops::Range;
@@ -41,11 +42,12 @@ pub struct Tree {
     operation: Option<OperationId>,
     pub(crate) session: Option<SessionId>,
     pub(crate) subqueue: Option<SubqueueId>,
+    program: Program,
 }
 
 impl Tree {
     pub(crate) fn new(client: Arc<ClientContext>) -> Tree {
-        Tree { client, operation: None, session: None, subqueue: None }
+        Tree { client, operation: None, session: None, subqueue: None, program: Program::default() }
     }
 
     /// Returns a tree whose changes all belong to one operation.
@@ -69,6 +71,12 @@ impl Tree {
     #[must_use]
     pub fn in_subqueue(self, subqueue: SubqueueId) -> Tree {
         Tree { subqueue: Some(subqueue), ..self }
+    }
+
+    /// Returns a tree whose changes are recorded as those of a mount's `program`.
+    #[must_use]
+    pub fn for_program(self, program: Program) -> Tree {
+        Tree { program, ..self }
     }
 
     /// Returns the id under which the trash records the next change: this tree's, or a new one.
@@ -97,7 +105,8 @@ impl Tree {
     pub(crate) async fn new_request_key(&self) -> Result<RequestKey, ClientError> {
         let key = self.client.new_request_key().await?;
         let operation = self.operation.unwrap_or(key.operation);
-        Ok(RequestKey { operation, session: self.session, ..key })
+        let program = self.program.for_level(self.client.leader.level());
+        Ok(RequestKey { operation, session: self.session, program, ..key })
     }
 
     /// Keeps the session from being resumed if a change may or may not have taken effect.

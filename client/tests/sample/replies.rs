@@ -71,6 +71,7 @@ pub fn trash_item(entry: ListEntry, reason: RemovalReason) -> DeletedFile {
         removed_ms: 250_000,
         left_ms: 3_600_000,
         certain_ms: None,
+        by: Default::default(),
     }
 }
 

@@ -156,6 +156,7 @@ impl Refusal {
             | Refusal::Snapshot(_)
             | Refusal::Mirror(_)
             | Refusal::SignOn(_)
+            | Refusal::Feed(_)
             | Refusal::DelegationLost
             | Refusal::LockLost => Request,
         }

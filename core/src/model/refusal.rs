@@ -577,6 +577,9 @@ pub enum Refusal {
     /// The trash of a directory that was moved does not have its new names yet.
     #[error("the trash of a moved directory is still being updated")]
     TrashMoving,
+    /// A request about the feed of changes is refused.
+    #[error(transparent)]
+    Feed(#[from] crate::model::FeedRefusal),
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.

@@ -60,6 +60,10 @@ pub enum SettingKey {
     SignInPauseMs,
     /// Whether removals may lower the expected spread: [`ClusterSettings::warn_if_shrunk`].
     WarnIfShrunk,
+    /// How long a feed keeps an event: [`ClusterSettings::feed_kept_ms`].
+    FeedKeptMs,
+    /// The size of one feed: [`ClusterSettings::feed_max_mib`].
+    FeedMaxMib,
     /// A setting that only upgrade tests use. This variant must remain the last.
     TrialNoteMax,
 }
@@ -326,6 +330,24 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
                 rack or zone",
     },
     ClusterSetting {
+        key: SettingKey::FeedKeptMs,
+        name: "feed_kept_ms",
+        unit: SettingUnit::Milliseconds,
+        min: 10_000,
+        max: 365 * 24 * HOUR_MS,
+        relation: None,
+        about: "how long the changes in a watched directory are kept",
+    },
+    ClusterSetting {
+        key: SettingKey::FeedMaxMib,
+        name: "feed_max_mib",
+        unit: SettingUnit::Count,
+        min: 1,
+        max: 65_536,
+        relation: None,
+        about: "MiB of changes that each watched directory keeps",
+    },
+    ClusterSetting {
         key: SettingKey::TrialNoteMax,
         name: "trial_note_max",
         unit: SettingUnit::Count,
@@ -347,7 +369,9 @@ impl SettingKey {
     #[must_use]
     pub fn level(self) -> FormatLevel {
         match self {
-            SettingKey::WarnIfShrunk => FormatLevel::RELEASE_0_5,
+            SettingKey::WarnIfShrunk | SettingKey::FeedKeptMs | SettingKey::FeedMaxMib => {
+                FormatLevel::RELEASE_0_5
+            }
             SettingKey::TrialNoteMax => FormatLevel::TRIAL,
             _ => FormatLevel::BASE,
         }
@@ -434,6 +458,8 @@ impl ClusterSettings {
             SettingKey::RemoteMetrics => self.remote_metrics,
             SettingKey::SignInPauseMs => self.sign_in_pause_ms,
             SettingKey::WarnIfShrunk => self.warn_if_shrunk,
+            SettingKey::FeedKeptMs => self.feed_kept_ms,
+            SettingKey::FeedMaxMib => self.feed_max_mib,
             SettingKey::TrialNoteMax => self.trial_note_max,
         }
     }
@@ -470,6 +496,8 @@ impl ClusterSettings {
             SettingKey::RemoteMetrics => self.remote_metrics = value,
             SettingKey::SignInPauseMs => self.sign_in_pause_ms = value,
             SettingKey::WarnIfShrunk => self.warn_if_shrunk = value,
+            SettingKey::FeedKeptMs => self.feed_kept_ms = value,
+            SettingKey::FeedMaxMib => self.feed_max_mib = value,
             SettingKey::TrialNoteMax => self.trial_note_max = value,
         }
         Ok(())

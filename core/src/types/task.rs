@@ -123,6 +123,8 @@ task_names! {
     LeaseExpiry = "lease-expiry",
     /// Applies the lifecycle rules of buckets.
     Lifecycle = "lifecycle",
+    /// Drops old events from the feeds, and ends silent watches and writers.
+    FeedExpiry = "feed-expiry",
     /// Takes and deletes scheduled snapshots.
     SnapshotSchedules = "snapshot-schedules",
     /// Removes expired access keys, and pauses users who no longer sign in.

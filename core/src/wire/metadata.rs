@@ -14,6 +14,7 @@ mod credential;
 mod delegation;
 mod description;
 mod event;
+mod feed;
 mod file;
 mod forward;
 mod joining;
@@ -48,6 +49,7 @@ pub use credential::*;
 pub use delegation::*;
 pub use description::*;
 pub use event::*;
+pub use feed::*;
 pub use file::*;
 pub use forward::*;
 pub use joining::*;
@@ -74,6 +76,7 @@ pub use usage::*;
 pub use writer::*;
 
 pub use crate::model::delegation::*;
+pub use crate::model::feed::*;
 pub use crate::model::mirror::*;
 pub use crate::model::mirror_setup::*;
 pub use crate::model::session::{

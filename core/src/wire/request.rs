@@ -268,6 +268,14 @@ crate::requests! {
         // Changes that are based on a setting's earlier value.
         196 edit_setting          Once<EditSetting>         => () [Client, Metadata] Manage;
 
+        // The feed of changes.
+        218 read_feed             ReadFeed                  => FeedPage [Client, Metadata] List;
+        219 follow_feed           FollowFeed                => FeedPage [Client, Metadata] List;
+        220 add_watch             Once<AddWatch>            => FeedCursor [Client, Metadata] Manage;
+        221 remove_watch          Once<RemoveWatch>         => bool [Client, Metadata] User;
+        222 list_watches          ListWatches               => Vec<WatchInfo> [Client, Metadata] User;
+        223 report_open_files     ReportOpenFiles           => () [Client, Metadata] User;
+
         // Questions that come before other requests.
         197 check_upload          CheckUpload               => () [Client, Metadata, Gateway] Write;
         198 show_public_rights    ShowPublicRights          => PublicRights [Gateway] Role;

@@ -32,6 +32,7 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{ClusterId, NodeId, NodeName};
+use dfs_core::types::name::NameBytes;
 use dfs_core::types::position::{LeaderTime, LeadershipId, LogPosition};
 use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_core::wire::NodeAddress;
@@ -657,6 +658,14 @@ impl RaftHandle {
     #[must_use]
     pub fn states(&self) -> watch::Receiver<RaftState> {
         self.local.states.subscribe()
+    }
+
+    /// Returns a receiver that is notified when this node adds events to a watched path's feed.
+    ///
+    /// Subscribe before reading. A change of the leader causes no notification.
+    #[must_use]
+    pub fn feed_changes(&self, directory: &NameBytes) -> watch::Receiver<()> {
+        self.local.network.machine.feed_changes(directory)
     }
 
     /// Returns the leader, the members and this node's progress, as clients receive them.

@@ -54,6 +54,7 @@ use dfs_core::model::ScanStatus;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::ClusterIdentity;
+use dfs_core::types::name::NameBytes;
 use dfs_core::types::time::{ClusterTime, WallTime};
 use dfs_metadata::{
     self as meta, AppliedChange, HistoryProgress, Outcome, StateError, StateOverlay, StorageNodes,
@@ -64,6 +65,7 @@ use dfs_transport::world::{Scope, Worker};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use snapshot_check::SnapshotRequests;
+use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -164,6 +166,8 @@ struct Shared {
     /// The number of the next temporary file.
     files: AtomicU64,
     summary: watch::Sender<StateSummary>,
+    /// Wakes the readers that wait for events, by watched path.
+    feed_readers: Mutex<BTreeMap<NameBytes, watch::Sender<()>>>,
     /// The first failure to apply an entry, if any.
     failure: Mutex<Option<RaftFailure>>,
 }
@@ -254,6 +258,15 @@ impl StateMachine {
     /// Returns a receiver that is notified whenever the summary of the state changes.
     pub(super) fn summary(&self) -> watch::Receiver<StateSummary> {
         self.0.summary.subscribe()
+    }
+
+    /// Returns a receiver that is notified whenever the feed of a watched path changes.
+    pub(super) fn feed_changes(&self, directory: &NameBytes) -> watch::Receiver<()> {
+        let mut readers = self.0.feed_readers.lock();
+        if !readers.contains_key(directory) {
+            readers.retain(|_, sender| !sender.is_closed());
+        }
+        readers.entry(directory.clone()).or_default().subscribe()
     }
 
     /// Takes a snapshot if the state is ahead of the log, which ends at index `last`.
@@ -378,6 +391,12 @@ impl StateMachine {
             }
         };
 
+        for directory in &batch.feeds {
+            if let Some(readers) = self.0.feed_readers.lock().get(directory) {
+                readers.send_replace(());
+            }
+        }
+
         let answers = batch.answers.into_iter().zip(barriers);
         for (responder, (result, barrier)) in responders.into_iter().zip(answers) {
             if let Some(responder) = responder {
@@ -465,6 +484,8 @@ struct AppliedBatch {
     /// Each entry's effect on read leases. An untracked entry has none.
     lease_changes: Vec<AppliedChange>,
     delegations: ChangedDelegations,
+    /// The watched paths whose feeds have changed.
+    feeds: Vec<NameBytes>,
     summary: StateSummary,
 }
 
@@ -543,6 +564,7 @@ fn apply(
         old_summary.storage_nodes.clone()
     };
     let delegations = meta::changed_delegations(&overlay)?;
+    let feeds = meta::changed_feeds(&overlay)?;
     let mut summary = summarise(&overlay, storage_nodes)?;
     // Raise the directory's format level before the store contains records of that level.
     level.raise(summary.level)?;
@@ -573,7 +595,7 @@ fn apply(
     }
 
     store.commit(batch, Durability::Buffered)?;
-    Ok(AppliedBatch { answers, lease_changes, delegations, summary })
+    Ok(AppliedBatch { answers, lease_changes, delegations, feeds, summary })
 }
 
 /// Reads the summary of a metadata state.

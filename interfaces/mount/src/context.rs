@@ -9,6 +9,7 @@ mod transfer_memory;
 pub use transfer_memory::{BufferMemory, DirtyMemory};
 
 use crate::error::errno;
+use crate::interface::Caller;
 use crate::limit::LOCATION_CACHE_BYTES;
 use crate::settings::MountSettings;
 use crate::state::InodeState;
@@ -103,6 +104,11 @@ impl Context {
     /// Returns the error for a change that arrives while the mount stops.
     pub fn stopping_error(&self) -> Errno {
         if self.has_failed() { Errno::IO } else { Errno::ROFS }
+    }
+
+    /// Returns the user id that the cluster records for a caller's changes, in a shared mount.
+    pub fn uid_of(&self, caller: Caller) -> Option<u32> {
+        (!self.settings.is_personal).then_some(caller.user)
     }
 
     pub fn writes_back(&self) -> bool {

@@ -892,6 +892,7 @@ impl FileSystem {
         Ok(Requester {
             subqueue: self.subqueue(),
             process: self.caller.process,
+            uid: self.volume.context.uid_of(self.caller),
             session: self.volume.locks.session_of(self.caller.process)?,
             operation: None,
         })
@@ -932,7 +933,12 @@ impl FileSystem {
         let file =
             self.volume.writing.create(directory, name, attributes, flags, requester).await?;
         let session = requester.session;
-        let author = Author { session, process: self.caller.process, clears_set_id: false };
+        let author = Author {
+            session,
+            uid: requester.uid,
+            process: self.caller.process,
+            clears_set_id: false,
+        };
         file.inode.state.lock().edit().handle_author(author);
         Ok(file)
     }

@@ -176,6 +176,11 @@ pub trait ProcessTree: Send + Sync {
     /// The call may block.
     fn classify_close(&self, close: FileClose) -> Option<CloseKind>;
 
+    /// Returns true if a signal has ended a thread, which is closing its files. This can block.
+    fn is_being_killed(&self, _thread: u32) -> bool {
+        false
+    }
+
     /// Returns false if a thread waits in a system call that is certainly no rename.
     ///
     /// Returns `None` while the thread is running. The call may block.

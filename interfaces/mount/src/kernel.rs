@@ -114,6 +114,14 @@ impl Kernel {
         }
     }
 
+    /// Returns true if a thread closes its files because a signal has ended it.
+    pub async fn is_being_killed(&self, thread: u32) -> bool {
+        let Some(processes) = self.processes.get().cloned() else { return false };
+        let scope = &self.context.world.scope;
+        let check = scope.blocking(move || processes.is_being_killed(thread));
+        matches!(scope.timeout(CACHE_TIME, check).await, Ok(Ok(true)))
+    }
+
     /// Returns false if a thread that waits for a reply is certainly not in a rename.
     pub async fn may_be_renaming(&self, thread: u32) -> bool {
         let Some(processes) = self.processes.get().filter(|_| thread != 0) else { return true };

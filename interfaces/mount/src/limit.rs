@@ -158,6 +158,10 @@ pub const STORE_DELAY: Duration = Duration::from_secs(5);
 ///
 /// Writes that are stored within this time cause no such request.
 pub const TOUCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a mount that stops tries to report its last closed files.
+pub const LAST_REPORT_WAIT: Duration = Duration::from_secs(2);
+/// The shortest time between two reports of closed files.
+pub const OPEN_FILE_REPORT_PAUSE: Duration = Duration::from_millis(10);
 /// How long a write-back is postponed if it would interrupt a fast sequential writer or an append.
 pub const STORE_POSTPONEMENT: Duration = Duration::from_secs(1);
 /// A stream counts as fast if it writes this many bytes per [`STORE_POSTPONEMENT`].

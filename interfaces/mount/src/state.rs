@@ -39,6 +39,7 @@ mod substitution;
 mod touch;
 mod view;
 mod write_back;
+mod writers;
 
 pub use access::Access;
 pub use attributes::AttributeUpdate;
@@ -71,6 +72,7 @@ use std::sync::Arc;
 use substitution::Substitution;
 use tokio::time::Instant;
 use write_back::WriteBackState;
+use writers::Writers;
 
 /// The state of a cached inode after a reply from the cluster was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +99,7 @@ pub struct InodeState {
     handles: HandleCounts,
     pending: PendingChanges,
     completion: Completion,
+    writers: Writers,
     write_back: WriteBackState,
     deferral: Deferral,
     losses: LossRecord,
@@ -125,6 +128,7 @@ impl InodeState {
             handles: HandleCounts::default(),
             pending: PendingChanges::default(),
             completion: Completion::default(),
+            writers: Writers::default(),
             write_back: WriteBackState::default(),
             deferral: Deferral::NONE,
             losses: LossRecord::NONE,

@@ -9,7 +9,7 @@ use crate::context::{Context, Phase};
 use crate::error::{MountError, WriteBackError};
 use crate::inode::Inode;
 use crate::kernel::Kernel;
-use crate::limit::{MAPPINGS_WAIT_MAX, MetadataMemory};
+use crate::limit::{LAST_REPORT_WAIT, MAPPINGS_WAIT_MAX, MetadataMemory};
 use crate::locks::{Claims, Locks};
 use crate::names::{ListableTrees, Listings, Names};
 use crate::reading::Reading;
@@ -121,6 +121,7 @@ impl Volume {
         let lost_changes = if context.queue.end().await.is_ok() { 0 } else { queued_changes };
         losses.abandon_unstored_files();
         losses.rescue_stopped_subqueues().await;
+        _ = tokio::time::timeout(LAST_REPORT_WAIT, self.writing.open_files.send()).await;
 
         tokio::join!(biased; context.leases.end(), context.session.end(&context.client));
         self.writing.reporter.withdraw().await;

@@ -26,6 +26,7 @@ mod losses;
 mod merge;
 mod merge_queue;
 mod name;
+mod open_files;
 mod operation;
 mod part_source;
 mod queue_losses;
@@ -55,6 +56,7 @@ use dfs_core::types::id::OperationId;
 use dfs_core::wire::metadata::{DEFAULT_ACL, FileAttributes, FileOwner, FileType};
 use losses::{IsLocked, Losses};
 use merge::Merges;
+use open_files::OpenFileReporter;
 use operation::OperationTable;
 use parking_lot::Mutex;
 use space::Space;
@@ -74,6 +76,7 @@ pub struct Writing {
     pub merges: Arc<Merges>,
     pub write_back: Arc<WriteBack>,
     pub reporter: Arc<WriteReporter>,
+    pub open_files: OpenFileReporter,
     operations: Mutex<OperationTable>,
 }
 
@@ -101,6 +104,7 @@ impl Writing {
             merges,
             write_back,
             reporter,
+            open_files: OpenFileReporter::new(context, kernel),
             operations: Mutex::default(),
         })
     }
@@ -115,7 +119,8 @@ impl Writing {
     /// Like any write, it ends the process's group of removals that `undelete` undoes together.
     pub fn begin_change(&self, caller: Caller, session: Option<SessionId>) -> Author {
         self.end_operation(caller);
-        Author { session, process: caller.process, clears_set_id: caller.clears_set_id }
+        let uid = self.context.uid_of(caller);
+        Author { session, uid, process: caller.process, clears_set_id: caller.clears_set_id }
     }
 
     /// Returns the attributes for a new inode in `directory`.

@@ -1,5 +1,6 @@
 //! The log of the cluster's decisions. The state keeps the newest [`EVENTS_KEPT_MAX`] events.
 
+use super::feed;
 use crate::state::{EVENTS, Transaction};
 use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::format::FormatLevel;
@@ -23,6 +24,7 @@ pub struct RecordEvents {
 /// Adds events, and removes the oldest ones if there are too many.
 pub fn record(tx: &mut Transaction<'_>, command: &RecordEvents) -> Result<(), MetadataError> {
     for event in &command.events {
+        feed::add_decision(tx, event.at, &event.decision)?;
         EVENTS.push_within(&mut tx.state, event, EVENTS_KEPT_MAX)?;
     }
     Ok(())
@@ -30,6 +32,8 @@ pub fn record(tx: &mut Transaction<'_>, command: &RecordEvents) -> Result<(), Me
 
 /// Appends an event, or merges it into the last event if that is recent and similar.
 pub fn add(tx: &mut Transaction<'_>, at: WallTime, decision: Decision) -> Result<(), StateError> {
+    feed::add_decision(tx, at, &decision)?;
+
     let next = EVENTS.bounds(&tx.state)?.next;
     if let Some(number) = next.checked_sub(1) {
         let mut last = EVENTS.referred(&tx.state, number)?;
@@ -50,6 +54,8 @@ pub fn add_daily(
     earlier: Option<u64>,
     event: &Event,
 ) -> Result<u64, StateError> {
+    feed::add_decision(tx, event.at, &event.decision)?;
+
     let bounds = EVENTS.bounds(&tx.state)?;
     if let Some(number) = earlier.filter(|number| *number >= bounds.first) {
         let mut sum = EVENTS.referred(&tx.state, number)?;

@@ -107,7 +107,8 @@ pub fn new_directory(
 ///
 /// For S3, that counts as a change of the object, or of all objects below a directory.
 pub fn stamp_name(tx: &Transaction<'_>, record: &mut InodeRecord) {
-    record.named = Some(NameTime { since: tx.counters.time, at: tx.request.time });
+    let next_commit = tx.counters.next_commit.into();
+    record.named = Some(NameTime { since: tx.counters.time, at: tx.request.time, next_commit });
     // The old contents of an unfinished file never had this name, which may have other readers.
     if let Some(unfinished) = &mut *record.unfinished {
         unfinished.served = None;

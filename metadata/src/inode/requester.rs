@@ -248,7 +248,7 @@ impl Requester {
     }
 
     /// Like [`Self::below`], but applies each directory's grants as of `commit_for(directory)`.
-    fn below_as_of(
+    pub fn below_as_of(
         &self,
         view: &dyn StateReader,
         marked: &MarkedDirectories,

@@ -32,6 +32,7 @@ pub fn with_origin(
     let operation = tx.request.operation;
     record.origin = Some(TrashOrigin { name, reason, operation, at: tx.request.received });
     record.parents = parents;
+    record.by = Some(tx.request.initiator()).into();
     Ok(record)
 }
 

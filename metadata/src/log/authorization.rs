@@ -7,6 +7,7 @@ use super::{level_4, setting_edit};
 use crate::access::{Access, Permit};
 use crate::bucket::catalog;
 use crate::cluster::request;
+use crate::feed::watch;
 use crate::identity::{access_key_request, console};
 use crate::mirror::setup_query;
 use crate::reference::query;
@@ -57,6 +58,7 @@ impl Command {
             | Command::RunSchedule(_)
             | Command::ChangeMirror(_)
             | Command::ExpireObjects(_)
+            | Command::ExpireFeeds(_)
             | Command::ImportKeySecret(_)
             | Command::SetBucketLimit(_)
             | Command::RaiseLevel(_)
@@ -103,6 +105,11 @@ impl Command {
             Command::TouchFiles(_) => Ok(Permit::ALL),
             // These commands affect only the caller's own key.
             Command::SetKeyHost(_) | Command::CloseConsoleSession(_) => Ok(Permit::ALL),
+            // A report counts only for the files that its user has last written.
+            Command::ReportOpenFiles(_) => Ok(Permit::ALL),
+            Command::AddWatch(add) => watch::may_watch(access, &add.directory, Right::Manage),
+            Command::RenewWatch(renew) => watch::may_watch(access, &renew.directory, Right::List),
+            Command::RemoveWatch(remove) => watch::may_remove(access, remove),
             Command::AddInvitation(add) => console::may_invite(access, &add.info),
             Command::CreateUpload(create) => {
                 access.may_open(create.nonce, &create.target, create.replication)

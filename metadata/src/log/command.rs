@@ -37,6 +37,9 @@ use crate::commit::upload::{self, CreateUpload, CreatedUpload};
 use crate::commit::{admission, change, extent_map, multipart};
 use crate::delegation;
 use crate::delegation::lifetime::{ForgetDelegations, RevokeDelegation};
+use crate::feed::expiry::ExpireFeeds;
+use crate::feed::watch::{self, RenewWatch};
+use crate::feed::writer;
 use crate::identity::access_key::{self, AddAccessKey};
 use crate::identity::admission::{RecordKeyUse, RecordRootKey};
 use crate::identity::console::{self, CloseConsoleSession, OpenConsoleSession, SessionBasis};
@@ -76,7 +79,7 @@ use crate::upkeep::revocation::{self, RecordRevocations};
 use crate::upkeep::scan::{self, RecordScan};
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::{
-    CLAIMED_FILES_MAX, CLASS_ROWS_MAX, DELEGATED_DIRECTORIES_MAX,
+    CLAIMED_FILES_MAX, CLASS_ROWS_MAX, DELEGATED_DIRECTORIES_MAX, DROPPED_EVENTS_MAX,
     EXPIRED_CREDENTIALS_PER_ENTRY_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX,
     SNAPSHOT_ROWS_PER_ENTRY_MAX,
 };
@@ -84,24 +87,25 @@ use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::model::{
     AbandonedReference, AbortMultipart, AbortUpload, AcceptBucket, AccessKeyInfo, AddUser,
-    AdmitKey, AdvanceCoding, AdvanceMirror, AppliedClass, ApplyClass, BatchResult, BindUser,
-    BucketInfo, CacheClaim, Change, ChangeBucket, ChangeGrant, ChangeMirror, ChangeObject,
-    ChangeSettings, ChangeSnapshot, ChangeUser, ChangedGrant, ChangedGrants, ChangedQuota,
-    ChangedReplication, ChangedUser, ClearHome, CommitTarget, Committed, CompleteMultipart,
-    ConfirmRecovery, CreateBucket, CreateMultipart, CreateSnapshot, DelegationStep, DeleteFile,
-    DeleteFiles, DeleteObject, DeleteObjects, DeletionResult, DescribeHost, DirectoryInfo,
-    DropUnusedClaims, EditSetting, EndSession, EventPlace, ExchangeNames, ExcuseMembers,
-    ExpireSession, FileInfo, ForgetLocks, ForgetSessions, Home, ImportKeySecret, KeyParent,
-    KeySecret, ListEntry, LocateHost, MakeDirectory, MakeLink, MapUpload, MirrorGoal, MoveName,
-    MovedName, MultipartId, ObjectVersion, OpenSession, PrepareSnapshots, PrivateKey, Purge,
-    Purged, PutDirectory, RaiseLevel, RecordMirrorCopy, RecordOriginals, RecordPrepared,
-    RecordSetup, RemoveBucket, RemoveDirectory, RemoveHost, RemoveProvider, RemoveUser,
-    ReportStoppedQueue, RequestKey, ReserveInodes, ResumeSession, RevokeAccessKey,
-    RevokeInvitation, RevokeIssuers, Revoked, RootReadiness, RoundStep, SetAttributes,
-    SetBucketLimit, SetBucketMode, SetBucketOwner, SetClaim, SetClass, SetIssuer, SetKeyHost,
-    SetMembership, SetMirroredFacts, SetNodeMode, SetNote, SetPassword, SetProvider, SetQuota,
-    SetReferenceCopies, SetReplication, SetSnapshotSchedule, SkipRevocationLists, SnapshotAction,
-    SnapshotInfo, StoredObject, TakeMirrorSnapshot, TouchFiles,
+    AddWatch, AdmitKey, AdvanceCoding, AdvanceMirror, AppliedClass, ApplyClass, BatchResult,
+    BindUser, BucketInfo, CacheClaim, Change, ChangeBucket, ChangeGrant, ChangeMirror,
+    ChangeObject, ChangeSettings, ChangeSnapshot, ChangeUser, ChangedGrant, ChangedGrants,
+    ChangedQuota, ChangedReplication, ChangedUser, ClearHome, CommitTarget, Committed,
+    CompleteMultipart, ConfirmRecovery, CreateBucket, CreateMultipart, CreateSnapshot,
+    DelegationStep, DeleteFile, DeleteFiles, DeleteObject, DeleteObjects, DeletionResult,
+    DescribeHost, DirectoryInfo, DropUnusedClaims, EditSetting, EndSession, EventPlace,
+    ExchangeNames, ExcuseMembers, ExpireSession, FeedCursor, FileInfo, ForgetLocks, ForgetSessions,
+    Home, ImportKeySecret, KeyParent, KeySecret, ListEntry, LocateHost, MakeDirectory, MakeLink,
+    MapUpload, MirrorGoal, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession,
+    PrepareSnapshots, PrivateKey, Purge, Purged, PutDirectory, RaiseLevel, RecordMirrorCopy,
+    RecordOriginals, RecordPrepared, RecordSetup, RemoveBucket, RemoveDirectory, RemoveHost,
+    RemoveProvider, RemoveUser, RemoveWatch, ReportOpenFiles, ReportStoppedQueue, RequestKey,
+    ReserveInodes, ResumeSession, RevokeAccessKey, RevokeInvitation, RevokeIssuers, Revoked,
+    RootReadiness, RoundStep, SetAttributes, SetBucketLimit, SetBucketMode, SetBucketOwner,
+    SetClaim, SetClass, SetIssuer, SetKeyHost, SetMembership, SetMirroredFacts, SetNodeMode,
+    SetNote, SetPassword, SetProvider, SetQuota, SetReferenceCopies, SetReplication,
+    SetSnapshotSchedule, SkipRevocationLists, SnapshotAction, SnapshotInfo, StoredObject,
+    TakeMirrorSnapshot, TouchFiles,
 };
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::settings::{ClusterSettings, SettingKey};
@@ -479,6 +483,15 @@ commands! {
     repeatable RecordPause     => (),              request::record_pause;
     repeatable LocateHost      => (),              host::locate;
         { name } "locate the host {name}";
+    once       AddWatch        => FeedCursor,      watch::add_lasting;
+        { directory } "watch {directory:?}";
+    once       RemoveWatch     => bool,            watch::remove_lasting;
+        { directory } "stop watching {directory:?}";
+    repeatable RenewWatch      => (),              watch::renew;
+        { directory } "follow the changes in {directory:?}";
+    repeatable ReportOpenFiles => (),              writer::report;
+        { files } "report the writers of {} files", files.len();
+    repeatable ExpireFeeds     => (),              crate::feed::expiry::expire;
 
     [TRIAL]
     once       SetNote         => u64,             user_change::set_note;
@@ -557,6 +570,8 @@ impl Command {
         let changes = match self {
             Command::DeleteFiles(DeleteFiles { files, .. }) => files.len(),
             Command::TouchFiles(TouchFiles { files }) => files.len(),
+            Command::ReportOpenFiles(ReportOpenFiles { files }) => files.len(),
+            Command::ExpireFeeds(_) => DROPPED_EVENTS_MAX,
             Command::ExpireCredentials(_) => 2 * EXPIRED_CREDENTIALS_PER_ENTRY_MAX,
             Command::ApplyClass(_) => CLASS_ROWS_MAX as usize,
             Command::RecordCopies(RecordCopies { reports, .. }) => reports.len(),

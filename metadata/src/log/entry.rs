@@ -6,6 +6,7 @@ use crate::blob::allocation::PlaceGroup;
 use crate::cluster::{event, history, request, revocation, upgrade};
 use crate::commit::upload::CreateUpload;
 use crate::delegation::exclusion;
+use crate::feed::comparison;
 use crate::inode::requester::Rules;
 use crate::inode::{fence, reclaimable};
 use crate::mirror::{directory, setup};
@@ -19,7 +20,8 @@ use dfs_core::format::{FormatLevel, encoding};
 use dfs_core::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
-    CredentialId, KeyParent, MoveName, RemoveDirectory, RequestKey, Revoked, Signer,
+    ChangeCause, CredentialId, KeyParent, MoveName, Program, RemoveDirectory, RequestKey, Revoked,
+    Signer,
 };
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{KeyId, MountId};
@@ -99,7 +101,8 @@ impl Entry {
     /// Returns the lowest format level whose builds can decode the entry.
     #[must_use]
     pub fn level(&self) -> FormatLevel {
-        self.command.level()
+        let has_program = self.request_keys().iter().any(|key| key.program.is_some());
+        self.command.level().max(if has_program { Program::LEVEL } else { FormatLevel::BASE })
     }
 
     /// Checks that a cluster at `level` supports every part of the entry.
@@ -128,6 +131,7 @@ impl Entry {
             Command::CheckedBatch(batch) => {
                 for change in &mut batch.changes {
                     change.key.time = FileTime::default();
+                    change.key.program = None;
                 }
             }
             Command::AddAccessKey(add) => {
@@ -196,6 +200,7 @@ impl Entry {
                 tx.request.time = key.time;
                 tx.request.operation = key.operation;
                 tx.request.session = key.session;
+                tx.request.program = key.program.unwrap_or_default();
                 request::once(tx, key, |tx| {
                     // Refuse a change that relies on locks if their session has ended.
                     if let Some(session) = key.session {
@@ -211,9 +216,24 @@ impl Entry {
         fence::settle(tx)?;
         setup::update_stamp(tx)?;
         reclaimable::settle(tx)?;
+        self.record_changes(tx)?;
 
         // A result of the wrong type means that a different request used the same id.
         if outcome.is_of(&self.command) { Ok(outcome) } else { Err(Refusal::Malformed.into()) }
+    }
+
+    /// Adds the command's changes to the feeds of the watched directories.
+    fn record_changes(&self, tx: &mut Transaction<'_>) -> Result<(), StateError> {
+        let cause = match &self.command {
+            _ if tx.counters.feed.is_idle() => return Ok(()),
+            // Each change of a batch has recorded its own.
+            Command::CheckedBatch(_) => return Ok(()),
+            Command::CheckedCommit(commit) => comparison::cause_of(tx.state.base(), commit)?,
+            Command::CompleteMultipart(_) => ChangeCause::Multipart,
+            Command::ExpireObjects(_) => ChangeCause::Lifecycle,
+            _ => ChangeCause::Request,
+        };
+        comparison::record(tx, cause)
     }
 
     /// Checks the caller's rights, runs the command, and records its events.

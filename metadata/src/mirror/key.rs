@@ -44,6 +44,7 @@ const LOCKS_AND_LEASES: &[u8] = &[
     FindConflict::METHOD,
     ReadLeased::METHOD,
     ChangeBatch::METHOD,
+    FollowFeed::METHOD,
 ];
 
 /// The changes of objects that only S3 needs. Some would delete or lock a target's older versions.

@@ -76,6 +76,7 @@ impl RowKind {
             | TableId::GrantedTo
             | TableId::OwnedBucket
             | TableId::UnconfirmedCount
+            | TableId::FeedRow
             | TableId::SnapshotName => Some(RowKind::Evidence),
             // Requests reach these only through an inode, a snapshot or another of the rows above.
             TableId::Extent
@@ -103,6 +104,8 @@ impl RowKind {
             | TableId::DelegationIndex
             | TableId::RevokedDirectory
             | TableId::UsedName => None,
+            // Only the events of a feed show files.
+            TableId::Watch | TableId::Feed | TableId::MovedFiles | TableId::OpenWrite => None,
             // Leases cover no usage.
             TableId::Usage
             | TableId::Charge

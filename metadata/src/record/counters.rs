@@ -1,6 +1,7 @@
 //! Counters and totals of the whole cluster, in one record.
 
-use super::DelegationCounts;
+use super::{DelegationCounts, FeedTotals};
+use dfs_core::format::{Added, FormatLevel};
 use dfs_core::placement::erasure::CodingTotals;
 use dfs_core::placement::quorum::Topology;
 use dfs_core::types::id::{BlobNumber, CommitNumber, InodeId, NodeName, SessionId};
@@ -102,6 +103,8 @@ pub struct Counters {
     pub trash: TrashTotals,
     /// The numbers of delegations.
     pub delegations: DelegationCounts,
+    /// The totals of the feeds of changes.
+    pub feed: Added<{ FormatLevel::RELEASE_0_5.0 }, FeedTotals>,
 }
 
 /// The space that deleted data occupies in the whole cluster.
@@ -191,6 +194,7 @@ impl Default for Counters {
             coding: CodingTotals::default(),
             trash: TrashTotals::default(),
             delegations: DelegationCounts::default(),
+            feed: Added::default(),
         }
     }
 }

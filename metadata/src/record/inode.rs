@@ -46,6 +46,8 @@ pub struct NameTime {
     pub since: ClusterTime,
     /// The moment by the caller's clock.
     pub at: FileTime,
+    /// The number of the next commit at that moment, which orders the name among a feed's events.
+    pub next_commit: Added<{ FormatLevel::RELEASE_0_5.0 }, CommitNumber>,
 }
 
 /// The location of an inode, inside or outside of the directory tree.

@@ -6,8 +6,9 @@ use dfs_core::limit::BUCKET_ACCEPTANCES_MAX;
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::model::{
-    AccessKeyInfo, BucketAcl, BucketSettings, ChecksumKind, Digests, KeySecret, Maker, MultipartId,
-    ObjectLock, ObjectProperties, ObjectVersion, Principal, PrivateKey, ReferenceRole, Rights,
+    AccessKeyInfo, BucketAcl, BucketSettings, ChecksumKind, Digests, Initiator, KeySecret, Maker,
+    MultipartId, ObjectLock, ObjectProperties, ObjectVersion, Principal, PrivateKey, ReferenceRole,
+    Rights,
 };
 use dfs_core::types::id::{CommitNumber, InodeId};
 use dfs_core::types::name::NameBytes;
@@ -133,6 +134,8 @@ pub struct KeptVersion {
     pub newer: Option<CommitNumber>,
     /// The number of the key's next older row, if there is one.
     pub older: Option<CommitNumber>,
+    /// Who replaced or deleted the file, or added the marker.
+    pub by: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<Initiator>>,
 }
 
 /// The content of a [`KeptVersion`]: a file or a delete marker.

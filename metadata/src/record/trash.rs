@@ -3,7 +3,7 @@
 use super::{ChangeId, EntryTarget, MarkedDirectories, VersionId};
 use crate::table::Key;
 use dfs_core::format::{Added, FormatLevel};
-use dfs_core::model::{RemovalReason, TrashParent};
+use dfs_core::model::{Initiator, RemovalReason, TrashParent};
 use dfs_core::types::id::{InodeId, OperationId};
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::time::{ClusterTime, Timestamp, WallTime};
@@ -64,6 +64,8 @@ pub struct TrashRecord {
     pub parents: Vec<TrashParent>,
     /// The item's present place, if a directory took it along and `origin` had to stay.
     pub moved: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<TrashPlace>>,
+    /// Who removed the item, if it has an origin.
+    pub by: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<Initiator>>,
 }
 
 /// A path at which a trash item is listed.
@@ -150,7 +152,8 @@ impl TrashRecord {
     /// Returns an item without an origin and without bytes.
     pub fn new(item: TrashItem, marked: MarkedDirectories) -> TrashRecord {
         let moved = None.into();
-        TrashRecord { item, origin: None, marked, stored_bytes: 0, parents: Vec::new(), moved }
+        let by = None.into();
+        TrashRecord { item, origin: None, marked, stored_bytes: 0, parents: Vec::new(), moved, by }
     }
 
     /// Returns the path and the parents of the item's origin.

@@ -9,14 +9,14 @@ use crate::record::{
     AccessKeyRecord, AccountRecord, ArrivalRecord, BlobRecord, BlobShare, CensusRecord, ChangeId,
     ChangeRecord, ChargeRecord, ClusterRecord, ConsoleSessionRecord, Counters, DelegationRecord,
     DirectoryGrants, EntryTarget, ExcusedMembers, ExpiredLocks, ExpiredSession, ExtentRecord,
-    FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexedGrant, InodeRecord,
-    InodeReservation, IssuerRecord, KeptAs, KeptVersion, LeaseHolderRecord, LossSlot,
-    MultipartRecord, NodeRecord, OldVersion, OriginRecord, OriginalRecord, Overdraft, PastKey,
-    PastNumbers, PastRow, PauseRecord, ProviderRecord, RecoveryRecord, ReplacedSigners,
+    FeedRecord, FeedRow, FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexedGrant,
+    InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, LeaseHolderRecord, LossSlot,
+    MultipartRecord, NodeRecord, OldVersion, OpenWrite, OriginRecord, OriginalRecord, Overdraft,
+    PastKey, PastNumbers, PastRow, PauseRecord, ProviderRecord, RecoveryRecord, ReplacedSigners,
     RequestRecord, Resource, RootRecord, SealedSecretRecord, SecretRecord, SessionRecord,
     SettingsRecord, SetupEntryRecord, SetupRecord, SortedTrash, StoreCensus, TrashKey, TrashMove,
     TrashRecord, TreeDelegations, TreeUsage, UnconfirmedBucket, UploadRecord, UserDelegations,
-    UserRecord,
+    UserRecord, WatchRecord,
 };
 use crate::repair::RecordedNeed;
 use crate::repair::scan::ScanRecord;
@@ -24,8 +24,8 @@ use crate::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use dfs_core::format::FormatLevel;
 use dfs_core::model::{
     BucketInfo, BucketName, CredentialId, DeletedSettings, Event, HostDescription, InvitationInfo,
-    KeyHolder, MultipartId, PartInfo, Principal, Quota, ReceiptRecord, Revoked, Rights, SetupItem,
-    SnapshotInfo, WithdrawalKind,
+    KeyHolder, MovedFiles, MultipartId, PartInfo, Principal, Quota, ReceiptRecord, Revoked, Rights,
+    SetupItem, SnapshotInfo, WatchKind, WithdrawalKind,
 };
 use dfs_core::placement::location::Location;
 use dfs_core::placement::survival::Weakness;
@@ -410,6 +410,16 @@ tables! {
     139 TRASH_MOVES: Queue<TrashMove> => TrashMove;
     /// The location of each host that has reported a zone or a rack.
     140 HOST_LOCATIONS: Table<String, Location> => HostLocation;
+    /// The watches, by user, directory and kind. The cluster's own have an empty user.
+    180 WATCHES: Table<(String, NameBytes, WatchKind), WatchRecord> => Watch;
+    /// The feed of each watched path, and those whose rows await deletion.
+    181 FEEDS: Table<NameBytes, FeedRecord> => Feed;
+    /// The events, by watched path and position.
+    182 FEED_ROWS: Table<(NameBytes, CommitNumber), FeedRow> => FeedRow;
+    /// The first files of the moved directories, by the keys of their events.
+    183 MOVED_FILES: Table<(NameBytes, CommitNumber), MovedFiles> => MovedFiles;
+    /// The watched files whose events wait until their writers are done.
+    184 OPEN_WRITES: Table<InodeId, OpenWrite> => OpenWrite;
 }
 
 /// Implements [`Record`] for types that have one version.
@@ -422,12 +432,13 @@ records! {
     Location,
     SealedSecretRecord,
     LossSlot, SortedTrash,
+    FeedRecord, FeedRow, MovedFiles, OpenWrite, WatchRecord,
     AccessKeyRecord, AccountRecord, ArrivalRecord, BlobNumber, BlobShare, BucketInfo, BucketName,
-    CensusRecord, ChargeRecord, ClusterRecord, ClusterTime, CommitNumber, Counters,
+    CensusRecord, ChargeRecord, ClusterRecord, ClusterTime, CommitNumber,
     DelegationId, DelegationRecord, DeletedSettings, DirectoryGrants, EntryTarget, Event,
     ExcusedMembers, ExpiredLocks, ExpiredSession, FileClaims, FormerName, HolderId, HostDescription,
     HostRecord, IndexedGrant, InodeId, InodeReservation, InvitationInfo, IssuerRecord,
-    FreedBlob, KeptAs, KeptVersion, KeyHolder, LeaseHolderRecord, LogPosition, MultipartId,
+    FreedBlob, KeptAs, KeyHolder, LeaseHolderRecord, LogPosition, MultipartId,
     MultipartRecord, NodeRecord, OldVersion, OriginRecord, OriginalRecord, Overdraft, PartInfo,
     PauseRecord,
     PastNumbers, PastRow, Quota, ReceiptRecord, RecoveryRecord, ReplacedSigners, RequestId,
@@ -440,6 +451,14 @@ records! {
     StoreCensus, TrashKey,
     TrashMove, TreeDelegations, TreeUsage, UnconfirmedBucket, UploadRecord, UserDelegations, ProviderRecord, ConsoleSessionRecord, String, bool,
     u64,
+}
+
+impl Record for Counters {
+    const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
+}
+
+impl Record for KeptVersion {
+    const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
 }
 
 impl Record for InodeRecord {

@@ -7,7 +7,7 @@ use crate::table::{
 };
 use dfs_core::format::FormatLevel;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::{CredentialId, KeyScope};
+use dfs_core::model::{CredentialId, Initiator, KeyScope, Program};
 use dfs_core::types::id::{
     BlobNumber, CommitNumber, DelegationId, Incarnation, InodeId, MountId, NodeId, OperationId,
     SessionId,
@@ -75,6 +75,15 @@ pub struct RequestOrigin {
     pub directory_id: Option<InodeId>,
     /// True if the request protects data or withdraws access in a way that only a backup keeps.
     pub needs_backup: bool,
+    /// The program for which a mount sent the request.
+    pub program: Program,
+}
+
+impl RequestOrigin {
+    /// Returns who has asked for the request's changes.
+    pub fn initiator(&self) -> Initiator {
+        Initiator { user: self.user.clone(), key: self.credential.clone(), uid: self.program.uid }
+    }
 }
 
 impl<'v> Transaction<'v> {

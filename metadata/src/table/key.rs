@@ -2,7 +2,7 @@
 
 use dfs_core::model::{
     GroupMembership, LockedVersion, Locking, MultipartId, ObjectRetention, Principal, Privilege,
-    RetentionMode, RetentionPeriod, Revoked, WithdrawalKind, withdrawal,
+    RetentionMode, RetentionPeriod, Revoked, WatchKind, WithdrawalKind, withdrawal,
 };
 use dfs_core::types::id::{
     BlobNumber, CommitNumber, DelegationId, GroupIndex, History, HolderId, InodeId, KeyId, NodeId,
@@ -12,6 +12,7 @@ use dfs_core::types::name::NameBytes;
 use dfs_core::types::position::LeadershipId;
 use dfs_core::types::time::{ClusterTime, WallTime};
 use std::cmp::Reverse;
+use strum::VariantArray;
 
 /// A table's key, or a part of one.
 ///
@@ -273,6 +274,8 @@ stored_as! {
         |(inode, created)| Some(LockedVersion { inode, created });
     WithdrawalKind: u64, |kind| *kind as u64,
         |number| WithdrawalKind::ALL.into_iter().find(|kind| *kind as u64 == number);
+    WatchKind: u64, |kind| *kind as u64,
+        |number| WatchKind::VARIANTS.iter().copied().find(|kind| *kind as u64 == number);
     Reverse<u64>: u64, |number| !number.0, |number| Some(Reverse(!number));
     Reverse<InodeId>: u64, |inode| !inode.0.0, |number| Some(Reverse(InodeId(!number)));
     Reverse<BlobNumber>: u64, |blob| !blob.0.0, |number| Some(Reverse(BlobNumber(!number)));

@@ -113,6 +113,10 @@ fn add_commands(catalog: &mut Catalog) {
     }
 
     catalog.message::<Entry>("entry");
+    // The sampler never chooses this variant of a key's session.
+    let program = Some(catalog.sample::<Program>().value);
+    let key = RequestKey { program, ..catalog.sample().value };
+    catalog.bytes("request key of level 5 with a program", encode(&key));
     require_no_field_above::<(Caller, Command)>(FormatLevel::BASE, "add a command instead");
     catalog.messages::<Outcome>("result");
     for sample in catalog.variants::<Command>() {
@@ -218,6 +222,7 @@ fn add_tables(catalog: &mut Catalog) {
         SORTED_TRASH TRASH_QUEUES TRASH_LOSSES TRASH_MOVES RESERVED_REVOCATIONS SEALED_SECRET UNCONFIRMED_RECOVERY
         UNCONFIRMED_BUCKETS UNCONFIRMED_COUNT BUCKET_MODES HOST_LOCATIONS
         KEY_DEADLINES PROVIDERS IDENTITIES SIGN_INS CONSOLE_SESSIONS GRANTS_NARROWED LAST_PAUSE
+        WATCHES FEEDS FEED_ROWS MOVED_FILES OPEN_WRITES
     }
 
     // `SCANS` has this cursor as bytes.

@@ -114,7 +114,7 @@ fn siblings_are_found_in_every_form() {
 
 #[test]
 fn the_files_of_a_folder_do_not_import_each_other_in_a_circle() {
-    for folder in ["access", "bucket", "cluster", "identity", "mirror", "query"] {
+    for folder in ["access", "bucket", "cluster", "feed", "identity", "mirror", "query"] {
         let mut pending = BTreeMap::new();
         for file in sources(&own_root().join(folder)) {
             let name = file.file_stem().unwrap().to_str().unwrap().to_owned();

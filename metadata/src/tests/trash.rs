@@ -38,7 +38,8 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
             reason,
             removed_ms: 400,
             left_ms,
-            certain_ms: None
+            certain_ms: None,
+            by: page.files[0].by.clone()
         }]
     );
 

@@ -15,7 +15,7 @@ use crate::record::{
 };
 use crate::state::{EXCESS_TRASH, INODES, OLD_VERSIONS, PURGE_EVENTS, REMOVED, TRASH, Transaction};
 use crate::table::{MetadataError, PageBudget, ReadScope, RowScan, StateError, StateReader};
-use dfs_core::format::FormatLevel;
+use dfs_core::format::{FormatLevel, encoding};
 use dfs_core::limit::{
     FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_DELAY_MS, PURGE_PASSED_MAX,
 };
@@ -158,7 +158,12 @@ pub fn list_deleted(
         }
 
         let has_space = if let Some(file) = &file {
-            budget.take(file.entry.bytes() + file.parents.len() * ENCODED_PARENT_BYTES_MAX)
+            let parent_bytes = file.parents.len() * ENCODED_PARENT_BYTES_MAX;
+            budget.take(
+                file.entry.bytes()
+                    + parent_bytes
+                    + file.by.iter().map(encoding::size).sum::<usize>(),
+            )
         } else {
             // Limit the number of skipped rows, so that one page never takes long.
             unrestorable_rows += 1;
@@ -231,6 +236,7 @@ fn restorable(
         certain_ms: certain_ms.filter(|certain_ms| *certain_ms < left_ms),
         written_ms,
         parents,
+        by: item.by.clone(),
     }))
 }
 

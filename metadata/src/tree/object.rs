@@ -149,6 +149,7 @@ impl FoundObject {
             user,
             size: self.size(),
             digests: self.digests(),
+            ended_by: self.row.as_ref().map_or_default(|(_, row)| row.by.clone()),
         }
     }
 

@@ -288,8 +288,9 @@ pub fn discard(
         mark::of_inode(&tx.state, id, &file)?,
     );
     let retention = if origin.is_some() { Retention::Grace } else { Retention::Purged };
+    let by = origin.is_some().then(|| tx.request.initiator()).into();
 
-    file.place = InodePlace::Trash(trash::add(tx, retention, &TrashRecord { origin, ..item }));
+    file.place = InodePlace::Trash(trash::add(tx, retention, &TrashRecord { origin, by, ..item }));
     forget_version(&mut file);
     inodes::put(tx, id, &file)
 }
@@ -328,7 +329,8 @@ fn insert(
         older = KEPT_VERSIONS.referred(&tx.state, row_key(key, next))?.older;
     }
 
-    let row = KeptVersion { is_null, since: tx.counters.time, item, removal, newer, older };
+    let by = Some(tx.request.initiator()).into();
+    let row = KeptVersion { is_null, since: tx.counters.time, item, removal, newer, older, by };
     tx.put(KEPT_VERSIONS, row_key(key, number), &row);
     connect(tx, key, newer, Some(number))?;
     connect(tx, key, Some(number), older)

@@ -9,7 +9,7 @@
 
 use crate::blob::freed;
 use crate::cluster::event::{self, RecordEvents};
-use crate::cluster::{lease_holder, query, returned_lists, unlisted};
+use crate::cluster::{feed, lease_holder, query, returned_lists, unlisted};
 use crate::commit::upload::{self, UploadRecords};
 use crate::delegation;
 use crate::identity::{access_key, admission, host};
@@ -131,6 +131,7 @@ pub fn begin_history(
         tx.put(NODES, node.node, &NodeRecord { boot, incarnation, discarded_before, ..node });
     }
 
+    feed::add_recovery_gaps(&mut tx, now)?;
     let events = vec![Event {
         at: now,
         decision: Decision::MetadataRecovered { files: tx.counters.files, history },

@@ -27,6 +27,7 @@ calls! {
     ListCredentials, ShowAdmission, Once<AdmitKey>, SkipRevocationLists, ConfirmRecovery, SetKeyHost, ReportRevocations,
     FindUnchanged, ExcuseMembers, ReportHost, ReportLocatedHost, ReportOverload, ResumeSession,
     ReportWrites, ListWriters, Once<TouchFiles>,
+    ReadFeed, FollowFeed, Once<AddWatch>, Once<RemoveWatch>, ListWatches, ReportOpenFiles,
     DescribeSetup, ShowRecordedSetup, Once<RecordSetup>, Once<RecordPrepared>,
     FetchRoster, ListBackups, DownloadBackup,
     Once<ClearHome>,

@@ -69,7 +69,7 @@ const NODE_TASKS: &[TaskGroup] = {
         ),
         group(METADATA, RestartsActor("SessionWatcher"), &[SessionExpiry]),
         group(METADATA, RestartsActor("LeaseWatcher"), &[LeaseExpiry]),
-        group(METADATA, RestartsActor("LifecycleActor"), &[Lifecycle]),
+        group(METADATA, RestartsActor("LifecycleActor"), &[Lifecycle, FeedExpiry]),
         group(METADATA, RestartsActor("SnapshotScheduler"), &[SnapshotSchedules]),
         group(METADATA, RestartsActor("CredentialWatcher"), &[CredentialExpiry]),
         group(STORAGE, Exits, &[ChunkWrites, ChunkFlushes, Housekeeping, Compaction, HangDetector]),

@@ -152,7 +152,14 @@ impl User {
         let World { entropy, wall_clock, .. } = &self.world;
         let id = RequestId(entropy.wide_number());
         let operation = OperationId(entropy.number());
-        Ok(RequestKey { id, first_tried, time: wall_clock.now().into(), operation, session: None })
+        Ok(RequestKey {
+            id,
+            first_tried,
+            time: wall_clock.now().into(),
+            operation,
+            session: None,
+            program: None,
+        })
     }
 
     /// Sends a request to one specific node, with a timeout of one second.

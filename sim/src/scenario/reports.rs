@@ -145,6 +145,7 @@ impl LyingClient<'_> {
             time,
             operation: OperationId(1),
             session: None,
+            program: None,
         };
         self.user
             .call(

@@ -340,6 +340,20 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         variants: Names,
         visitor: V,
     ) -> Result<V::Value, Error> {
+        // An `Option` that has gained variants keeps its samples, which are always `Some`.
+        if name == "Option" {
+            self.trace.enums.push(FoundEnum {
+                name: String::new(),
+                variants: Vec::new(),
+                chosen: 1,
+            });
+            let position = self.trace.enums.len() - 1;
+            let value = visitor.visit_enum(&mut *self)?;
+            self.trace.enums.remove(position);
+            self.wrap("Option<", 1, ">");
+            return Ok(value);
+        }
+
         let name = with_parameters(name, type_name::<V::Value>());
         let chosen = self.choose(&name, variants);
         let value = visitor.visit_enum(&mut *self)?;

@@ -247,7 +247,8 @@ impl Fixture {
         let id = RequestId(self.number());
         let time = FileTime(1);
         let operation = OperationId(1);
-        RequestKey { id, first_tried: self.now, time, operation, session: None }.of(request)
+        RequestKey { id, first_tried: self.now, time, operation, session: None, program: None }
+            .of(request)
     }
 
     /// Returns a path in the directory, starting at the root or at the directory's id.

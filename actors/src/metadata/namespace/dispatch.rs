@@ -113,6 +113,14 @@ impl NamespaceServer<'_> {
             Once<TouchFiles> => raft.write_for(client, request),
             Once<Purge> => raft.write_for(client, request),
 
+            // The feed of changes.
+            ReadFeed => leader.read(client, move |access| meta::read_feed(access, &request)),
+            FollowFeed => files.follow(request.0, client),
+            Once<AddWatch> => leader.write_if_space(request, client),
+            Once<RemoveWatch> => raft.write_for(client, request),
+            ListWatches => leader.read(client, move |access| meta::list_watches(access, &request)),
+            ReportOpenFiles => files.report_open_files(request, client),
+
             // Snapshots.
             PrepareSnapshots => raft.write_for(client, request),
             Once<CreateSnapshot> => leader.write_if_space(request, client),

@@ -2,6 +2,7 @@
 
 mod batch;
 mod commit;
+mod feed;
 mod location;
 mod object;
 mod read_lease;

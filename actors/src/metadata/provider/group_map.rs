@@ -29,6 +29,7 @@ pub(crate) async fn end_unmapped_memberships(
                 time: FileTime::default(),
                 operation: OperationId(0),
                 session: None,
+                program: None,
             };
             match raft.write_for(caller, key.of(removal)).await {
                 // A user was removed after the page was read, so the caller has to retry.

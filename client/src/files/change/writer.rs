@@ -35,7 +35,7 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{OperationId, RequestId, SessionId};
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
-    Commit, CommitMode, Committed, Expect, FileInfo, RequestKey, UploadedBytes,
+    Commit, CommitMode, Committed, Expect, FileInfo, Program, RequestKey, UploadedBytes,
 };
 use dfs_transport::world::Stopwatch;
 use futures_util::future::BoxFuture;
@@ -138,6 +138,7 @@ pub struct FileWriter<'a> {
     operation: Option<OperationId>,
     session: Option<SessionId>,
     subqueue: Option<SubqueueId>,
+    program: Program,
     time: Option<FileTime>,
     time_limit: Duration,
     progress: &'a dyn Progress,
@@ -151,6 +152,7 @@ impl<'a> FileWriter<'a> {
             operation: None,
             session: None,
             subqueue: None,
+            program: Program::default(),
             time: None,
             time_limit,
             progress: &(),
@@ -176,6 +178,12 @@ impl<'a> FileWriter<'a> {
     #[must_use]
     pub fn in_subqueue(self, subqueue: SubqueueId) -> FileWriter<'a> {
         FileWriter { subqueue: Some(subqueue), ..self }
+    }
+
+    /// Records the commits as those of a mount's `program`.
+    #[must_use]
+    pub fn for_program(self, program: Program) -> FileWriter<'a> {
+        FileWriter { program, ..self }
     }
 
     /// Sets the time of the change, which becomes the file's ctime. The default is the time of the
@@ -341,6 +349,7 @@ impl<'a> FileWriter<'a> {
                 time,
                 operation,
                 session: self.session,
+                program: self.program.for_level(client.leader.level()),
             };
             let mut request = key.of(tries.without_recorded_reports(commit));
             request.request.limit_level(client.leader.level());

@@ -15,7 +15,7 @@ use dfs_core::types::name::FileName;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{
     CachedItem, Change, ChangeResult, DelegatedDirectory, DelegationMode, Expect, FileOwner,
-    FoundEntry, Recalls,
+    FoundEntry, Program, Recalls,
 };
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::World;
@@ -44,6 +44,8 @@ pub struct DeferredChange {
     pub operation: Option<OperationId>,
     /// The session on whose locks the change depends.
     pub session: Option<SessionId>,
+    /// The program that has caused the change.
+    pub program: Program,
     /// Keeps the content for reads after the change is stored.
     pub cache: Arc<dyn ContentCache>,
     /// Receives the change's outcome.
@@ -146,6 +148,7 @@ pub(crate) struct PendingChange {
     pub time: FileTime,
     pub operation: OperationId,
     pub session: Option<SessionId>,
+    pub program: Program,
     pub tries: CommitTries,
     pub failures: u32,
     /// The time spent on failures that are retried only for a while.
@@ -301,6 +304,9 @@ impl QueueState {
         earlier.time = later.time;
         earlier.session = earlier.session.or(later.session);
         earlier.observers.extend(later.observers);
+        if matches!(later.change, Change::Commit(_)) {
+            earlier.program = later.program;
+        }
 
         if matches!(&later.change, Change::Commit(commit) if !commit.only_finishes()) {
             earlier.content = later.content;
@@ -338,6 +344,7 @@ impl PendingChange {
             time: prediction.time,
             operation: submitted.operation.unwrap_or_else(|| OperationId(world.entropy.number())),
             session: submitted.session,
+            program: submitted.program,
             tries: CommitTries::new(RequestId(world.entropy.wide_number())),
             failures: 0,
             failed_for: Duration::ZERO,

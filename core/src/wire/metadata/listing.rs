@@ -1,6 +1,6 @@
 //! Requests that list files, directories, or open uploads.
 
-use super::{FileTarget, ListEntry, RemovalReason, Rights, TrashParent};
+use super::{FileTarget, Initiator, ListEntry, RemovalReason, Rights, TrashParent};
 use crate::format::{Added, FormatLevel};
 use crate::types::id::{BlobNumber, InodeId, OperationId};
 use crate::types::name::{FileName, NameBytes};
@@ -171,6 +171,8 @@ pub struct DeletedFile {
     pub written_ms: Option<u64>,
     /// The directories that were on the item's path, from the top down. Empty if they are unknown.
     pub parents: Vec<TrashParent>,
+    /// Who removed the item. Absent if that happened at format level 4.
+    pub by: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<Initiator>>,
 }
 
 impl DeletedFile {

@@ -243,6 +243,8 @@ pub struct ObjectSummary {
     pub size: u64,
     /// The digests; absent for a delete marker.
     pub digests: Option<Digests>,
+    /// Who replaced or deleted an older version, or added a delete marker, unless at level 4.
+    pub ended_by: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<super::Initiator>>,
 }
 
 /// Selects the keys of a listing. Needs the `list` right on the directory of the prefix.

@@ -83,6 +83,7 @@ impl StateMachine {
                 snapshot: Mutex::new(snapshot),
                 replacing: Mutex::default(),
                 retired_snapshots: Mutex::default(),
+                feed_readers: Mutex::default(),
                 building: Arc::default(),
                 temporary_files: Arc::default(),
                 log: Mutex::default(),

@@ -137,6 +137,7 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
             removed_ms: 1,
             left_ms: 1,
             certain_ms: None,
+            by: Default::default(),
         })
     };
     let trash = DeletedPage {

@@ -63,6 +63,9 @@ impl FileSystem {
             self.caller,
             self.volume.locks.session_through(self.caller.process, handle, &file)?,
         );
+        // The kernel writes the pages of a mapping in its own name.
+        let author =
+            Author { uid: author.uid.filter(|_| origin != WriteOrigin::Mapping), ..author };
         file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
 
         let record_failure = |error: &Errno| {
@@ -139,6 +142,7 @@ impl FileSystem {
         let author = Author {
             session,
             process: self.caller.process,
+            uid: self.volume.context.uid_of(self.caller),
             clears_set_id: self.caller.clears_set_id,
         };
 

@@ -113,6 +113,10 @@ impl ProcessTree for ProcessCache {
         closing::classify(close, &others)
     }
 
+    fn is_being_killed(&self, thread: u32) -> bool {
+        closing::has_exited(thread) && closing::is_killed(thread)
+    }
+
     fn may_be_renaming(&self, thread: u32) -> Option<bool> {
         // The `/proc` of another PID namespace would show an unrelated thread.
         let status = std::fs::read("/proc/self/status").unwrap_or_default();

@@ -9,6 +9,7 @@
 //! publish.
 
 use super::view::{CommitPlanner, Editor};
+use super::writers::Writers;
 use std::collections::BTreeMap;
 
 /// Identifies a handle among those of its file.
@@ -126,8 +127,17 @@ impl CommitPlanner<'_> {
 }
 
 impl Editor<'_> {
+    /// Returns the handles that the file's event in the feed waits for.
+    pub fn writers(&mut self) -> &mut Writers {
+        &mut self.writers
+    }
+
     /// Records that a handle is about to change the file's bytes. The caller holds the write lock.
     pub fn continue_file(&mut self, writer: WriterId) {
+        // No program has the handle through which a symbolic link is written.
+        if self.is_regular() {
+            self.writers.add(writer);
+        }
         if self.plan().is_abandoned() || self.completion.producers.contains_key(&writer) {
             self.completion.activate(writer);
         }
@@ -138,6 +148,7 @@ impl Editor<'_> {
         if size == 0 {
             self.begin_file(writer);
         } else if size < self.size() {
+            self.writers.add(writer);
             self.completion.activate(writer);
         } else {
             self.continue_file(writer);
@@ -146,6 +157,7 @@ impl Editor<'_> {
 
     /// Records that a handle's write has failed or its program was killed, so that bytes are missing.
     pub fn interrupt_file(&mut self, writer: WriterId) {
+        self.writers.interrupt(writer);
         if !self.completion.is_producing(writer) {
             return;
         }
@@ -163,6 +175,8 @@ impl Editor<'_> {
             return;
         }
 
+        self.writers.close(writer);
+
         // A temporary file is not worth a commit once it can no longer get a name.
         self.completion.producers.insert(writer, ProducerState::Paused);
         let is_garbage = self.links.is_nameless() && !self.handles.has_several();
@@ -176,6 +190,7 @@ impl Editor<'_> {
     /// Any handle can finish a dead writer's file in this way, if its user may write to it.
     pub fn finish_file(&mut self) {
         if self.completion.has_producer() || self.plan().write_refusal().is_none() {
+            self.writers.handle_change(None);
             self.request_finish();
         }
         self.completion.producers.clear();
@@ -208,6 +223,7 @@ impl Editor<'_> {
     /// Forgets a handle that is gone.
     pub fn remove_writer(&mut self, writer: WriterId) {
         self.completion.producers.remove(&writer);
+        self.writers.close(writer);
     }
 
     /// Records that a handle creates or empties the file.
@@ -216,6 +232,7 @@ impl Editor<'_> {
     pub fn begin_file(&mut self, writer: WriterId) {
         self.completion.producers.values_mut().for_each(|state| *state = ProducerState::Paused);
         self.completion.activate(writer);
+        self.writers.add(writer);
     }
 }
 

@@ -53,6 +53,8 @@ pub struct Author {
     pub session: Option<SessionId>,
     /// The process id, or zero if it is unknown.
     pub process: u32,
+    /// The user id, if the mount is shared and knows it.
+    pub uid: Option<u32>,
     /// True if the file loses its set-ID bits.
     pub clears_set_id: bool,
 }
@@ -201,6 +203,7 @@ impl Editor<'_> {
         if author.process != 0 {
             self.pending.process = author.process;
         }
+        self.writers.handle_change(author.uid);
         self.depend_on(author.session);
         self.pending.attributes.clears_set_id |= author.clears_set_id && self.has_changes();
     }

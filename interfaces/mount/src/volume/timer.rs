@@ -43,12 +43,14 @@ pub(super) async fn run(volume: Arc<Volume>) -> ! {
     // This job sets its own pace, because rounds are too slow if many files are open.
     let mut touches = Periodic::new(Duration::ZERO);
     let mut growth = Periodic::new(Duration::ZERO);
+    let mut open_files = Periodic::new(Duration::ZERO);
 
     loop {
         keep_alive.poll(&mut jobs, listings.keep_snapshots());
         open_file_check.poll(&mut jobs, locks.check_open_files());
         touches.poll(&mut jobs, writing.touch_written_files());
         growth.poll(&mut jobs, reading.announce_unchecked_growth());
+        open_files.poll(&mut jobs, writing.open_files.run());
         jobs.run_during(sleep(kernel.round_pause())).await;
 
         kernel.start_invalidations(&mut jobs);

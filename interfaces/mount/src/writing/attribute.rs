@@ -115,7 +115,12 @@ impl Writing {
                     lock,
                     size,
                     change,
-                    Author { session, process: requester.process, clears_set_id: false },
+                    Author {
+                        session,
+                        uid: requester.uid,
+                        process: requester.process,
+                        clears_set_id: false,
+                    },
                 )
                 .await;
         }

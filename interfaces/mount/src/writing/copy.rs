@@ -33,7 +33,7 @@ impl Writing {
         span: FileSpan,
         target: &OpenFile,
         offset: u64,
-        Author { session, clears_set_id, .. }: Author,
+        author @ Author { session, clears_set_id, .. }: Author,
     ) -> Result<u32, Errno> {
         let available_bytes = source.inode.size().saturating_sub(span.offset);
         let length = span.length.min(available_bytes).min(COPIED_BYTES_MAX.into());
@@ -64,6 +64,7 @@ impl Writing {
         self.losses.admit_change(target.subqueue)?;
         self.deferred.assign_subqueue(inode, target.subqueue);
         inode.state.lock().edit().continue_file(target.writer);
+        inode.state.lock().edit().writers().handle_change(author.uid);
         if self.context.is_stopping() {
             return Err(self.context.stopping_error());
         }
@@ -114,12 +115,14 @@ impl Writing {
         let session = inode.pending_session().or(session);
         let mut change = RangeCopy { writing: self, inode, range };
         let subqueue = inode.subqueue();
+        let program = inode.state.lock().edit().writers().begin_commit(false);
         let writer = self
             .context
             .client
             .writer()
             .in_session(session)
             .in_subqueue(subqueue)
+            .for_program(program)
             .with_time_limit(self.context.settings.timeout);
         let outcome = Box::pin(writer.write(&mut change)).await;
 

@@ -27,7 +27,9 @@ use bytes::Bytes;
 use dfs_client::{ClientError, DeferredChange, InodeId, QueueSlot, SessionId, SubqueueId, Tree};
 use dfs_core::types::id::OperationId;
 use dfs_core::types::time::FileTime;
-use dfs_core::wire::metadata::{Change, ChangeResult, DirectoryInfo, MakeDirectory, QuotaAmount};
+use dfs_core::wire::metadata::{
+    Change, ChangeResult, DirectoryInfo, MakeDirectory, Program, QuotaAmount,
+};
 use rustix::io::Errno;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -38,10 +40,19 @@ pub struct Requester {
     pub subqueue: SubqueueId,
     /// The process id, or zero if it is unknown.
     pub process: u32,
+    /// The user id, if the mount is shared.
+    pub uid: Option<u32>,
     /// The mount's session if the program holds locks. The change is refused once it has ended.
     pub session: Option<SessionId>,
     /// The group of removals that `undelete` undoes together.
     pub operation: Option<OperationId>,
+}
+
+impl Requester {
+    /// Returns what the cluster records about the caller of a change that is no file's commit.
+    pub fn program(self) -> Program {
+        Program { uid: self.uid, ..Program::default() }
+    }
 }
 
 /// How far a file's changes must have come when a call returns.
@@ -61,11 +72,20 @@ struct SubmittedChange {
     /// The inodes that it affects, apart from their directories.
     inodes: Vec<Arc<Inode>>,
     reservation: Option<SpaceReservation>,
+    /// The file's writers, for a commit.
+    program: Option<Program>,
 }
 
 impl SubmittedChange {
     fn new(change: Change<()>, inodes: Vec<Arc<Inode>>, time: FileTime) -> SubmittedChange {
-        SubmittedChange { change, content: Bytes::new(), time, inodes, reservation: None }
+        SubmittedChange {
+            change,
+            content: Bytes::new(),
+            time,
+            inodes,
+            reservation: None,
+            program: None,
+        }
     }
 }
 
@@ -179,7 +199,8 @@ impl DeferredChanges {
             .tree()
             .clone()
             .in_session(requester.session)
-            .in_subqueue(requester.subqueue);
+            .in_subqueue(requester.subqueue)
+            .for_program(requester.program());
         match requester.operation {
             Some(operation) => tree.in_operation(operation),
             None => tree,
@@ -260,6 +281,7 @@ impl DeferredChanges {
         let requester = Requester {
             subqueue: state.subqueue(),
             process: state.pending().process,
+            uid: None,
             session: state.pending().session(),
             operation: None,
         };
@@ -269,6 +291,7 @@ impl DeferredChanges {
             time: change_time.unwrap_or_else(|| self.context.now()),
             inodes: vec![Arc::clone(inode)],
             reservation: Some(reservation),
+            program: Some(state.edit().writers().begin_commit(false)),
         };
         drop(state);
 
@@ -292,8 +315,9 @@ impl DeferredChanges {
         submitted: SubmittedChange,
         requester: Requester,
     ) -> Option<ChangeResult> {
-        let SubmittedChange { change, content, time, inodes, reservation } = submitted;
-        let Requester { subqueue, process, session, operation } = requester;
+        let SubmittedChange { change, content, time, inodes, reservation, program } = submitted;
+        let Requester { subqueue, process, session, operation, .. } = requester;
+        let program = program.unwrap_or(requester.program());
         if self.context.is_stopping()
             || self
                 .losses
@@ -312,8 +336,17 @@ impl DeferredChanges {
             _reservation: reservation,
         });
         let cache = Arc::clone(&self.context.read_cache);
-        let change =
-            DeferredChange { subqueue, change, content, time, operation, session, cache, observer };
+        let change = DeferredChange {
+            subqueue,
+            change,
+            content,
+            time,
+            operation,
+            session,
+            program,
+            cache,
+            observer,
+        };
         let result = self.context.queue.defer(slot, change)?;
 
         for inode in inodes {

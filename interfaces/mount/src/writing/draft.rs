@@ -24,7 +24,10 @@ impl Writing {
         let target = CommitTarget::Path(path.clone(), attributes.into());
         let mut commit = Commit { is_unfinished: true, ..Commit::whole(target, Expect::Absent, 0) };
         let writer = self.context.client.writer();
-        let writer = writer.in_session(requester.session).in_subqueue(requester.subqueue);
+        let writer = writer
+            .in_session(requester.session)
+            .in_subqueue(requester.subqueue)
+            .for_program(requester.program());
 
         match Box::pin(writer.write(&mut commit)).await.map_err(errno) {
             Ok(committed) => Ok(committed.file),

@@ -190,7 +190,16 @@ impl Writing {
         }
 
         let durability = self.deferred.close_durability();
-        let outcome = self.store_open(file, StoreCause::Close(kind), durability).await;
+        // For an editing handle, only the feed needs to know of a kill, so the store need not wait.
+        let is_editing = !is_producing && file.inode.state.lock().edit().writers().has(file.writer);
+        let (outcome, was_killed) = tokio::join!(
+            biased;
+            self.store_open(file, StoreCause::Close(kind), durability),
+            async { is_editing && Box::pin(self.kernel.is_being_killed(thread)).await },
+        );
+        if was_killed {
+            file.inode.state.lock().edit().writers().interrupt(file.writer);
+        }
         file.inode.state.lock().set_created_at(None);
         outcome?;
 
@@ -296,6 +305,9 @@ impl Writing {
             let was_producing = file.inode.state.lock().completion().is_producing(file.writer);
             if file.check().is_ok() {
                 file.inode.state.lock().edit().close_file(file.writer);
+                file.inode.state.lock().edit().writers().close(file.writer);
+            } else {
+                file.inode.state.lock().edit().writers().interrupt(file.writer);
             }
 
             // Otherwise write back only for the last writer or after memory-mapped writes. The kernel sends
@@ -322,6 +334,7 @@ impl Writing {
                     WriteBackError::Final(error),
                 );
             }
+            self.open_files.add(&file.inode);
         }
 
         self.kernel.remove_handle(handle, &file);

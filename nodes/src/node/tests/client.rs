@@ -11,6 +11,7 @@ pub(super) fn key(id: u128) -> RequestKey {
         time: FileTime(1),
         operation: OperationId(1),
         session: None,
+        program: None,
     }
 }
 

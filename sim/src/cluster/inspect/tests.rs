@@ -278,6 +278,7 @@ fn only_changed_pairs_of_a_state_are_read() {
         time,
         operation: OperationId(1),
         session: None,
+        program: None,
     };
 
     for (number, name) in [(1, "a"), (2, "d/b"), (3, "d/e/c")] {

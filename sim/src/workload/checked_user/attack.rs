@@ -213,9 +213,15 @@ impl CheckedUser<'_> {
             let target = CommitTarget::Path(path.clone(), FileAttributes::from(time).into());
             let upload = Some(UploadedBytes::Small(Box::new(upload)));
             let commit = Commit { upload, ..Commit::whole(target, Expect::Any, length.into()) };
-            let request =
-                RequestKey { id, first_tried, time, operation: OperationId(0), session: None }
-                    .of(commit);
+            let request = RequestKey {
+                id,
+                first_tried,
+                time,
+                operation: OperationId(0),
+                session: None,
+                program: None,
+            }
+            .of(commit);
 
             match self.user.call_at(&destination, &request).await {
                 Ok(info) => {

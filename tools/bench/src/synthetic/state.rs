@@ -153,6 +153,7 @@ fn request_key() -> RequestKey {
         time: MODIFIED.into(),
         operation: OperationId::default(),
         session: None,
+        program: None,
     }
 }
 

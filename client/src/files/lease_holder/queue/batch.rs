@@ -128,6 +128,7 @@ impl<'q> RunningBatch<'q> {
                 time: pending.time,
                 operation: pending.operation,
                 session: pending.session,
+                program: pending.program.for_level(self.queue.client().leader.level()),
             };
 
             let upload = pending.upload.clone().into_bytes();

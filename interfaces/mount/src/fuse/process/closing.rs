@@ -10,7 +10,6 @@ use std::io::{self, ErrorKind};
 ///
 /// Returns `None` if `/proc` hides the files of the closer or of the opener.
 pub fn classify(close: FileClose, others: &[u32]) -> Option<CloseKind> {
-    let has_exited = |process| read(process, "statm").is_none_or(|text| text.starts_with("0 "));
     let is_exiting = has_exited(close.closer);
     let mut is_hidden = false;
 
@@ -30,6 +29,11 @@ pub fn classify(close: FileClose, others: &[u32]) -> Option<CloseKind> {
     } else {
         (!is_hidden).then_some(CloseKind::Last)
     }
+}
+
+/// Returns true if a process is gone, or has given up its memory.
+pub fn has_exited(process: u32) -> bool {
+    read(process, "statm").is_none_or(|text| text.starts_with("0 "))
 }
 
 /// Returns true if a process has a writable descriptor or mapping of the file.
@@ -86,7 +90,7 @@ fn may_be_fuse(process: u32, column: usize, value: &str) -> bool {
 /// Returns true if a signal has ended a thread that is exiting. See proc_pid_stat(5).
 ///
 /// For a thread that is in execve(2), this would block.
-fn is_killed(thread: u32) -> bool {
+pub fn is_killed(thread: u32) -> bool {
     // The wait status is field 52. Field 2 is the name, which can contain spaces.
     let stat = read(thread, "stat").unwrap_or_default();
     let fields = stat.rsplit_once(')').unwrap_or_default().1;

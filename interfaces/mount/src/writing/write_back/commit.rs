@@ -64,12 +64,15 @@ impl WriteBack {
         let path = inode.state.lock().plan().committed_path().cloned();
         let subqueue = inode.subqueue();
         let session = inode.pending_session();
+        let is_retry = progress.tries.is_undecided();
+        let program = inode.state.lock().edit().writers().begin_commit(is_retry);
         let writer = self
             .context
             .client
             .writer()
             .in_session(session)
             .in_subqueue(subqueue)
+            .for_program(program)
             .with_time_limit(self.context.settings.timeout);
 
         let recent_change_time = inode.state.lock().recent_change_time(self.context.now());

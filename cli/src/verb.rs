@@ -25,7 +25,7 @@ use clap::Subcommand;
 use dfs_client::failure::Failure;
 use file::{
     abort, append, cat, class, copy, delete, directory, download, du, list, mount, r#move, purge,
-    quota, replication, snapshot, stat, sync, umount, undelete, upload, verify,
+    quota, replication, snapshot, stat, sync, umount, undelete, upload, verify, watch,
 };
 use lab::{bench, chaos, demo};
 use machine::{console, disks, doctor, init, invite, join, leave, serve, set_address};
@@ -62,6 +62,12 @@ pub enum Verb {
     Delete(delete::DeleteArgs),
     /// Restore deleted and replaced files
     Undelete(undelete::UndeleteArgs),
+    /// Follow the changes in a directory
+    Watch(watch::WatchArgs),
+    /// Show who has changed a file or directory, and when
+    History(watch::HistoryArgs),
+    /// Choose the directories whose changes are recorded
+    Watches(watch::WatchesArgs),
     /// Take, schedule, compare and restore snapshots of directories
     Snapshot(snapshot::SnapshotArgs),
     /// Permanently remove deleted files to free their space
@@ -213,6 +219,9 @@ impl Verb {
             Verb::Move(arguments) => arguments.run(),
             Verb::Delete(arguments) => arguments.run(),
             Verb::Undelete(arguments) => arguments.run(),
+            Verb::Watch(arguments) => arguments.run(),
+            Verb::History(arguments) => arguments.run(),
+            Verb::Watches(arguments) => arguments.run(),
             Verb::Snapshot(arguments) => arguments.run(),
             Verb::Purge(arguments) => arguments.run(),
             Verb::Replication(arguments) => arguments.run(),

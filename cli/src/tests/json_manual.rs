@@ -13,13 +13,13 @@ use crate::verb::s3::key::{AccessKeyReport, NewAccessKeyReport};
 use crate::view::json::line;
 use clap::{Command, CommandFactory};
 use dfs_client::report::{
-    AbandonReport, BucketReport, CredentialReport, DelegationReport, DeletedListReport,
-    DiagnosisReport, DirectoryStatReport, EntryReport, EventReport, FileReport, FsckReport,
-    GrantReport, GroupMembersReport, InvitationReport, LeaderlessReport, ListReport,
+    AbandonReport, BucketReport, ChangeReport, CredentialReport, DelegationReport,
+    DeletedListReport, DiagnosisReport, DirectoryStatReport, EntryReport, EventReport, FileReport,
+    FsckReport, GrantReport, GroupMembersReport, InvitationReport, LeaderlessReport, ListReport,
     NodeDetailReport, NodesReport, ProcessesReport, PurgeReport, QuotaReport, ReferenceUsageReport,
     SessionReport, SettingsReport, SpaceReport, StatReport, StatusReport, TransferReport,
     TransferTotalsReport, UpgradeReport, UploadListReport, UsageReport, UserReport,
-    UserRightsReport, VerifyReport, WhoamiReport, WhyReport,
+    UserRightsReport, VerifyReport, WatchReport, WhoamiReport, WhyReport,
 };
 use dfs_client::report::{
     DifferenceReport, ErasureReport, MirrorReport, MirrorVerifyReport, PreparationReport,
@@ -128,6 +128,11 @@ fn sections() -> Vec<Section> {
             "The output is the same as for `list`, with the following additional fields.",
         ),
         Section::new("list --deleted").prints::<DeletedListReport>(ONE_OBJECT),
+        Section::new("watch, history").prints::<ChangeReport>(
+            "The output contains one line per change or gap, oldest first.",
+        ),
+        Section::new("watches list")
+            .prints::<WatchReport>("The output contains one line per watch."),
         Section::new("certs list")
             .prints::<CredentialReport>("The output contains one line per credential."),
         Section::new("snapshot list")

@@ -22,3 +22,4 @@ pub mod umount;
 pub mod undelete;
 pub mod upload;
 pub mod verify;
+pub mod watch;

@@ -3,7 +3,7 @@
 use clap::Command;
 
 /// The groups with their commands, in the order in which they are shown.
-const GROUPS: [(&str, &[&str]); 9] = [
+const GROUPS: [(&str, &[&str]); 10] = [
     ("Transfer files", &["upload", "download", "sync", "copy", "cat", "append", "mount", "umount"]),
     (
         "Manage files",
@@ -21,6 +21,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
             "replication",
         ],
     ),
+    ("Follow changes", &["watch", "history", "watches"]),
     ("Manage space", &["du", "quota", "erasure", "class", "abort"]),
     (
         "Users, access and S3",

@@ -31,7 +31,7 @@ fn synonyms(group: &str, verb: &str) -> &'static [&'static str] {
     match (group, verb) {
         (_, "list") | ("settings", "show") | ("mirror", "status") => LIST,
         (_, "remove" | "delete") | ("invite" | "key", "revoke") => REMOVE,
-        (_, "create") | ("users" | "groups", "add") => CREATE,
+        (_, "create") | ("users" | "groups" | "watches", "add") => CREATE,
         _ => &[],
     }
 }

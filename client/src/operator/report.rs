@@ -11,6 +11,7 @@
 
 mod access;
 mod bucket;
+mod change;
 mod credential;
 mod detail;
 mod diagnosis;
@@ -45,6 +46,7 @@ pub mod words;
 pub use crate::admin::mirror::{mirror_command, mirror_name};
 pub use access::*;
 pub use bucket::*;
+pub use change::*;
 pub use credential::*;
 pub use detail::*;
 pub use diagnosis::*;

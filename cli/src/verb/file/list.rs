@@ -459,7 +459,8 @@ fn deleted_table(files: &[DeletedFile]) -> Table<5> {
             }
         };
 
-        let event = format!("{reason} {} ago", span_ms(*removed_ms));
+        let by = item.by.as_ref().map_or_default(|by| format!(" by {by}"));
+        let event = format!("{reason} {} ago{by}", span_ms(*removed_ms));
         table.row([&id, &size, &event, &item.time_left(span_ms), &entry.text()]);
     }
     table

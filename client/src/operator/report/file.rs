@@ -1,5 +1,6 @@
 //! Reports about files, directories, open uploads and the trash.
 
+use super::change::InitiatorReport;
 use super::timestamp::rfc3339;
 use dfs_core::types::id::{BlobNumber, InodeId};
 use dfs_core::types::name::{FileName, NameBytes};
@@ -211,6 +212,8 @@ pub struct DeletedFileReport {
     pub restorable_ms: u64,
     /// True if nearly full disks or a quota may free the item early.
     pub at_risk: bool,
+    /// Who removed the item; null if that was before the upgrade to 0.5.
+    pub by: Option<InitiatorReport>,
 }
 
 impl From<&DeletedFile> for DeletedFileReport {
@@ -222,6 +225,7 @@ impl From<&DeletedFile> for DeletedFileReport {
             removed_ms: deleted.removed_ms,
             restorable_ms: deleted.certain_ms.unwrap_or(deleted.left_ms),
             at_risk: deleted.certain_ms.is_some(),
+            by: deleted.by.as_ref().map(InitiatorReport::from),
         }
     }
 }

@@ -19,13 +19,17 @@ pub enum WhyReport {
         /// The older versions, parts, deleted files and open uploads that have this name and are
         /// missing replicas.
         others: Vec<String>,
+        /// Who has deleted or replaced the latest files of this name that are in the trash.
+        removals: Vec<String>,
     },
-    /// A file that is empty, or consists of a single hole.
+    /// A file that is empty or consists of a single hole, or a name that is only in the trash.
     FileWithoutChunks {
         /// The name of the file, and why it needs no storage node.
         file: Vec<String>,
         /// The other references that have this name and are missing replicas.
         others: Vec<String>,
+        /// Who has deleted or replaced the latest files of this name that are in the trash.
+        removals: Vec<String>,
     },
     /// A storage node.
     Node {
@@ -81,11 +85,12 @@ impl WhyReport {
     pub fn lines(&self) -> Vec<(&'static str, String)> {
         let parts = match self {
             WhyReport::Chunk(chunk) => chunk.parts(),
-            WhyReport::File { file, worst, others } => {
-                [vec![("file", file)], worst.parts(), vec![("others", others)]].concat()
+            WhyReport::File { file, worst, others, removals } => {
+                [vec![("file", file), ("trash", removals)], worst.parts(), vec![("others", others)]]
+                    .concat()
             }
-            WhyReport::FileWithoutChunks { file, others } => {
-                vec![("file", file), ("others", others)]
+            WhyReport::FileWithoutChunks { file, others, removals } => {
+                vec![("file", file), ("trash", removals), ("others", others)]
             }
             WhyReport::Node { node, disk, chunks, next, events, changes } => vec![
                 ("node", node),

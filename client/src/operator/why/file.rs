@@ -6,11 +6,13 @@ use crate::files::client::Client;
 use crate::files::error::ClientError;
 use crate::operator::failure::Failure;
 use crate::operator::report::{WhyReport, words};
+use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::types::id::ChunkIndex;
 use dfs_core::types::name::FileName;
-use dfs_core::types::unit::ByteCount;
+use dfs_core::types::unit::{ByteCount, span_ms};
 use dfs_core::wire::metadata::{
-    BlobReference, ChunkExplanation, ExplainChunks, KeptBlob, ReferenceNames,
+    BlobReference, ChunkExplanation, DeletedFile, ExplainChunks, KeptBlob, ListDeleted,
+    ReferenceNames,
 };
 
 /// A file version or other user of stored data, together with its least healthy chunk.
@@ -22,7 +24,8 @@ struct ReferenceHealth {
 /// Explains a file's state by describing its least healthy chunk.
 pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure> {
     let mut others = other_references(client, &name).await?;
-    let info = match client.tree().stat(name).await {
+    let removals = removals(client, &name).await;
+    let info = match client.tree().stat(name.clone()).await {
         // A deleted file can still have references, such as older versions. Explain the least
         // healthy one.
         Err(ClientError::NotFound { .. }) if !others.is_empty() => {
@@ -34,7 +37,12 @@ pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure>
                 file,
                 worst: chunk(client, &worst).await?,
                 others: under_replicated_lines(&others),
+                removals,
             });
+        }
+        Err(ClientError::NotFound { .. }) if !removals.is_empty() => {
+            let file = vec![format!("{name} is in the trash")];
+            return Ok(WhyReport::FileWithoutChunks { file, others: Vec::new(), removals });
         }
         info => info?,
     };
@@ -49,6 +57,7 @@ pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure>
         return Ok(WhyReport::FileWithoutChunks {
             file: vec![format!("{} is {contents}, and needs no storage node", info.name)],
             others,
+            removals,
         });
     };
 
@@ -57,7 +66,21 @@ pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure>
         info.name,
         ByteCount(info.size)
     );
-    Ok(WhyReport::File { file: vec![line], worst: chunk(client, &worst).await?, others })
+    Ok(WhyReport::File { file: vec![line], worst: chunk(client, &worst).await?, others, removals })
+}
+
+/// Says who has deleted or replaced the name's latest files, as far as the caller's trash shows.
+async fn removals(client: &Client, name: &FileName) -> Vec<String> {
+    let limit = LIST_PAGE_MAX as u32;
+    let request = ListDeleted { prefix: name.into(), whole_name: true, after: None, limit };
+    let mut items = client.tree().list_deleted_page(&request).await.unwrap_or_default().files;
+    items.sort_by_key(|item| item.removed_ms);
+
+    let line = |item: &DeletedFile| {
+        let by = item.by.as_ref().map_or_default(|by| format!(" by {by}"));
+        format!("{} {} ago{by}", item.reason, span_ms(item.removed_ms))
+    };
+    items.iter().take(HISTORY_MAX).map(line).collect()
 }
 
 /// Returns the least healthy of a name's older versions, deleted files and uploads, worst first.

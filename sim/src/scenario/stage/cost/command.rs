@@ -8,7 +8,7 @@ use dfs_client::{
 };
 use dfs_core::model::{EVERYONE, IfNotEmpty, NameMatch, SnapshotAction};
 use dfs_core::types::id::{NodeId, NodeName};
-use dfs_core::wire::metadata::{CountMethod, ListLevel, ListUploads, NodeMode};
+use dfs_core::wire::metadata::{CountMethod, FeedStart, ListLevel, ListUploads, NodeMode};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -79,6 +79,10 @@ impl<'c> CommandRunner<'c> {
         if matches!(command, "undelete" | "purge") {
             client.tree().delete(FileName::new(path)?, None).await?;
         }
+        if command == "history" {
+            client.tree().add_watch(format!("{directory}/").as_str().into()).await?;
+            client.append(&format!("{directory}/file"), CONTENT).await?;
+        }
         if command.starts_with("snapshot ") && command != "snapshot create" {
             client.snapshots(Some(FileName::new(directory.as_str())?)).create(SNAPSHOT).await?;
         }
@@ -137,6 +141,11 @@ impl<'c> CommandRunner<'c> {
                 tree.set_class(directory.clone(), None).await?;
                 tree.apply_class(directory.prefix(), drop).await?;
             }
+            "watch" => _ = tree.changes(path.as_str(), FeedStart::Now).follow().await?,
+            "history" => {
+                _ = tree.changes(path.as_str(), FeedStart::Time(WallTime(0))).read().await?
+            }
+            "watches" => _ = tree.watches().await?,
             "du" => _ = tree.usage(large_directory).await?,
             "grant" => _ = client.grants().grant(large_directory, everyone, Rights::ALL).await?,
             "revoke" => _ = client.grants().revoke(large_directory, everyone, Rights::ALL).await?,

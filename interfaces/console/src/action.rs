@@ -105,6 +105,8 @@ actions! {
     Class => settings::class,
     Schedule => settings::schedule,
     TakeSnapshot => settings::take_snapshot,
+    AddWatch => settings::add_watch,
+    RemoveWatch => settings::remove_watch,
     NewBucket => buckets::create,
     AcceptBucket => buckets::accept,
     RemoveBucket => buckets::remove,

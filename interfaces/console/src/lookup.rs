@@ -142,6 +142,10 @@ impl Lookups {
                 };
                 tree.list_deleted_page(&request).await.map(PageData::Trash)
             }
+            Route::Activity { name, minutes } => {
+                let now = self.world.wall_clock.now();
+                page::activity::page(client, name, minutes, now).await.map(PageData::Content)
+            }
             Route::Settings { name } => {
                 page::settings::page(client, viewer, name.as_ref()).await.map(PageData::Content)
             }

@@ -3,6 +3,7 @@
 //! `maud` escapes all text. Nothing here uses `from_already_escaped`, so no name can become markup.
 
 pub mod account;
+pub mod activity;
 pub mod buckets;
 mod chart;
 pub mod clients;
@@ -125,6 +126,7 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> H
         Route::Directory { .. }
         | Route::File { .. }
         | Route::Trash { .. }
+        | Route::Activity { .. }
         | Route::Settings { .. }
         | Route::Versions { .. }
         | Route::SnapshotRoots

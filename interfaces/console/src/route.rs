@@ -61,6 +61,11 @@ pub enum Route {
         name: Option<FileName>,
         after: Option<NameBytes>,
     },
+    /// The changes below a directory, or below the root, in the last `minutes`.
+    Activity {
+        name: Option<FileName>,
+        minutes: u64,
+    },
     /// The directories with snapshots.
     SnapshotRoots,
     /// The snapshots that contain a directory, or the root.
@@ -105,6 +110,7 @@ struct Parameters {
     before: Option<u64>,
     #[serde(default)]
     filter: String,
+    minutes: Option<u64>,
     #[serde(default)]
     order: Order,
 }
@@ -121,6 +127,11 @@ impl Route {
         Route::Directory { name: name.into(), after: None, view: ListView::ALL }
     }
 
+    /// Returns the page with the last day's changes below a directory.
+    pub fn activity(name: Option<FileName>) -> Route {
+        Route::Activity { name, minutes: 24 * 60 }
+    }
+
     pub fn file(name: FileName) -> Route {
         Route::File { name, from: 0 }
     }
@@ -131,7 +142,7 @@ impl Route {
 
     /// Parses a page's name and the query of `uri`. Returns `None` if either is invalid.
     pub fn parse(page: &str, uri: &Uri) -> Option<Route> {
-        let Query(Parameters { name, after, from, before, filter, order }) =
+        let Query(Parameters { name, after, from, before, filter, minutes, order }) =
             Query::try_from_uri(uri).ok()?;
         let name = name.map(FileName::new).transpose().ok()?;
         let from = from.unwrap_or(0);
@@ -150,6 +161,10 @@ impl Route {
             "snapshots" => Route::SnapshotRoots,
             "snapshots-of" => Route::Snapshots { name },
             "trash" => Route::Trash { name, after },
+            "activity" => match minutes {
+                Some(minutes) => Route::Activity { name, minutes },
+                None => Route::activity(name),
+            },
             "buckets" => Route::Buckets,
             "bucket" => Route::Bucket(name?.to_string().parse().ok()?),
             "keys" => Route::Keys,
@@ -189,6 +204,7 @@ impl fmt::Display for Route {
             Route::SnapshotRoots => Link::new("snapshots"),
             Route::Snapshots { name } => page("snapshots-of", name),
             Route::Trash { name, after } => page("trash", name).with_some("after", after.as_ref()),
+            Route::Activity { name, minutes } => page("activity", name).with("minutes", minutes),
             Route::Buckets => Link::new("buckets"),
             Route::Bucket(name) => Link::new("bucket").with("name", name),
             Route::Keys => Link::new("keys"),
@@ -268,6 +284,7 @@ mod tests {
             Route::Usage { name: Some(name.clone()) },
             Route::SnapshotRoots,
             Route::Snapshots { name: Some(name.clone()) },
+            Route::activity(Some(name.clone())),
             Route::File { name, from: 7 },
             Route::AtRisk,
             Route::Trash { name: None, after: Some(vec![0, 1, 255].into()) },

@@ -1,4 +1,4 @@
-//! Changes the grants, the quota, the class and the snapshots of a directory.
+//! Changes the grants, the quota, the class, the snapshots and the watches of a directory.
 
 use super::{ActionResult, Call, apply, done, report};
 use crate::form::{Consent, Form, FormError, Options, Outcome};
@@ -11,7 +11,9 @@ use dfs_client::operation::{grant, snapshot};
 use dfs_client::{NameBytes, Principal, Rights, ShellCommand};
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::types::unit::ByteCount;
-use dfs_core::wire::metadata::{LimitChange, QuotaChange, SettingDigest, SnapshotSchedule};
+use dfs_core::wire::metadata::{
+    LimitChange, QuotaChange, RemoveWatch, SettingDigest, SnapshotSchedule,
+};
 
 /// The usual sets of rights. A label must name all that its set gives.
 pub const RIGHTS: Options = &[
@@ -192,4 +194,31 @@ pub async fn take_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResult 
 
     let lines = snapshot::take_snapshot(call.client, &directory, snapshot.value.trim()).await;
     report(lines.map_err(|failure| snapshot.refuse(failure))?)
+}
+
+pub async fn add_watch(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
+    let directory = call.inputs.name()?;
+    let path = prefix(directory.as_ref());
+    form.begin(format_args!("Record the changes in /{path}"), Route::activity(directory));
+    if form.submit("Record", ShellCommand::dfs("watches add").path(&path))? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
+
+    call.client.tree().add_watch(path).await?;
+    done("the changes are recorded from now on")
+}
+
+pub async fn remove_watch(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
+    let (directory, user) = (call.inputs.name()?, call.inputs.text("user"));
+    let path = prefix(directory.as_ref());
+    let title = format!("Remove the watch of {user} on /{path}, with its recorded changes");
+    form.begin(title, Route::activity(directory));
+    let command = ShellCommand::dfs("watches remove").path(&path).option("--user", user);
+    if form.submit("Remove", command)? == Consent::Missing {
+        return Ok(Outcome::ShowForm);
+    }
+
+    let request = RemoveWatch { directory: path, user: Some(user.to_owned()) };
+    let was_watched = call.client.tree().remove_watch(request).await?;
+    done(if was_watched { "removed the watch" } else { "the watch was already removed" })
 }

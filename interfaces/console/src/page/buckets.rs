@@ -180,7 +180,7 @@ pub async fn versions(
             tr {
                 td.wide {
                     a.entry href=[has_content.then(|| select(Link::new("download")))] {
-                        (Icon::FILE) span { (name(&key)) br; small { (time(version.modified)) @if version.is_latest && has_content { ", current" } } }
+                        (Icon::FILE) span { (name(&key)) br; small { (time(version.modified)) @if version.is_latest && has_content { ", current" } @if let Some(by) = &*version.ended_by { @if has_content { ", replaced or deleted by " } @else { ", by " } (name(by)) } } }
                     }
                 }
                 td.number { @if has_content { (ByteCount(version.size)) } @else { "deleted" } }

@@ -25,6 +25,7 @@ pub fn subject(route: &Route) -> Option<&FileName> {
         Route::Directory { name, .. }
         | Route::Snapshots { name }
         | Route::Trash { name, .. }
+        | Route::Activity { name, .. }
         | Route::Settings { name } => name.as_ref(),
         Route::File { name, .. } | Route::Versions { name, .. } => Some(name),
         _ => None,
@@ -37,6 +38,7 @@ pub fn title(route: &Route) -> String {
     match route {
         Route::AtRisk => "Files at risk".to_owned(),
         Route::Trash { .. } => of("Trash"),
+        Route::Activity { .. } => of("Activity"),
         Route::SnapshotRoots | Route::Snapshots { .. } => of("Snapshots"),
         Route::Settings { .. } => of("Settings"),
         Route::Versions { .. } => of("Versions"),
@@ -57,12 +59,14 @@ pub fn heading(context: Context<'_>, route: &Route) -> Html {
 
     let browse = Route::directory(directory.clone());
     let trash = Route::Trash { name: directory.clone(), after: None };
+    let activity = Route::activity(directory.clone());
     let settings = Route::Settings { name: directory.clone() };
     let snapshots =
         directory.map_or(Route::SnapshotRoots, |name| Route::Snapshots { name: Some(name) });
     let current_list = match route {
         Route::AtRisk => Route::AtRisk,
         Route::Trash { .. } => trash.clone(),
+        Route::Activity { .. } => activity.clone(),
         Route::Settings { .. } => settings.clone(),
         Route::SnapshotRoots | Route::Snapshots { .. } => snapshots.clone(),
         _ if is_in_snapshot => snapshots.clone(),
@@ -81,6 +85,7 @@ pub fn heading(context: Context<'_>, route: &Route) -> Html {
     let lists = [
         ("Browse", browse),
         ("Trash", trash),
+        ("Activity", activity),
         ("Snapshots", snapshots),
         ("Settings", settings),
         (at_risk.as_str(), Route::AtRisk),
@@ -325,7 +330,7 @@ pub fn trash(context: Context<'_>, route: &Route, page: &DeletedPage) -> Html {
             @let size = if let ListEntry::File(file) = &item.entry { Some(ByteCount(file.size)) } else { None };
             tr {
                 td.wide {
-                    span.entry { (if size.is_some() { Icon::FILE } else { Icon::DIRECTORY }) span { (name(item.entry.text())) br; small { (item.reason) " " (span(item.removed_ms)) " ago" } } }
+                    span.entry { (if size.is_some() { Icon::FILE } else { Icon::DIRECTORY }) span { (name(item.entry.text())) br; small { (item.reason) " " (span(item.removed_ms)) " ago" @if let Some(by) = &*item.by { " by " (name(by)) } } } }
                 }
                 td.number.optional { @if let Some(size) = size { (size) } }
                 td.minor { (item.time_left(span)) }

@@ -26,6 +26,7 @@ mod extent_cache;
 mod extent_limit;
 mod extent_map;
 mod facts;
+mod feed;
 mod formats;
 mod group_facts;
 mod group_index;
@@ -291,6 +292,9 @@ impl Machine {
     /// Applies an entry, and records it in the log.
     pub fn execute(&mut self, entry: Entry) -> Result<Outcome, Refusal> {
         entry.check_size().unwrap();
+        if self.is_checked {
+            feed::check_events(self, &entry);
+        }
         let change = apply(&self.state, &entry).unwrap();
 
         // A refused entry must change no more than a `Tick`, which only advances the time.

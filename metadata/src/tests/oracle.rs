@@ -61,6 +61,7 @@ impl Run {
 
         let entry = self.entry(step);
         let expected = self.model.apply(&entry);
+        feed::check_events(&self.machine, &entry);
         let outcome = self.machine.execute(entry.clone());
         prop_assert_eq!(outcome.clone().map(comparable), expected.map(comparable), "{:?}", entry);
 

@@ -39,7 +39,7 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
             removed_ms: 400,
             left_ms,
             certain_ms: None,
-            by: page.files[0].by.clone()
+            by: Some(Initiator { user: ADMIN.to_owned(), key: None, uid: None }).into()
         }]
     );
 

@@ -9,6 +9,7 @@
 mod access;
 pub mod claims;
 mod content;
+mod feeds;
 pub mod indexes;
 pub mod kept_files;
 pub mod name_tree;

@@ -31,6 +31,7 @@ pub fn check(tables: &StateTables) -> Result<u64, String> {
         + check_counters(tables)?
         + check_numbers(tables)?
         + access::check(tables)?
+        + super::feeds::check(tables)?
         + snapshots::check(tables)?
         + trash_space::check(tables)?)
 }

@@ -3,6 +3,7 @@
 //! This module only decodes rows and joins related ones. It checks nothing.
 
 use super::access::CredentialTables;
+use super::feeds::FeedTables;
 use super::object_tables::ObjectTables;
 use dfs_core::model::{ReceiptRecord, SnapshotAuthor};
 use dfs_core::placement::quorum::Redundancy;
@@ -162,6 +163,7 @@ pub struct StateTables {
     /// How much of each shared resource each user holds.
     pub allotments: BTreeMap<(String, Resource), u64>,
     pub objects: ObjectTables,
+    pub feeds: FeedTables,
     /// The bounds of each queue, by the number of its table.
     pub queues: BTreeMap<u32, QueueBounds>,
 }
@@ -467,6 +469,7 @@ impl StateTables {
             }
             Some(other) => {
                 if let Some(other) = self.credentials.set(other, exists) {
+                    self.feeds.set(&other, exists);
                     self.objects.set(other, exists);
                 }
             }

@@ -5,6 +5,7 @@ pub(crate) mod checked_user;
 pub(crate) mod common_files;
 pub(crate) mod content;
 pub(crate) mod expiring_objects;
+pub(crate) mod feed;
 pub(crate) mod held_upload;
 pub(crate) mod matrix;
 pub(crate) mod mount;

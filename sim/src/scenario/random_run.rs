@@ -16,6 +16,7 @@ mod coding;
 mod delegations;
 mod drains;
 mod feature;
+mod feed;
 mod files;
 mod leases;
 mod locks;
@@ -197,6 +198,7 @@ async fn start_feature<'w>(
         }
         Feature::Races => Box::new(races::start(run, random)),
         Feature::Classes => Box::new(classes::Classes { random }),
+        Feature::Feed => Box::new(feed::start(run, random).await?),
     })
 }
 

@@ -21,6 +21,7 @@ mod delegations;
 mod disks;
 mod downloads;
 mod encryption;
+mod feed;
 mod flushes;
 mod guards;
 mod health;
@@ -201,6 +202,7 @@ impl ScriptedScenario {
             guards::all(),
             node_panics::all(),
             tenants::all(),
+            feed::all(),
             objects::all(),
             references::all(),
             upgrades::all(),

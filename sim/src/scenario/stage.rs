@@ -18,6 +18,7 @@ mod copies;
 pub mod cost;
 pub mod delegation;
 mod fault;
+pub mod feed;
 pub mod flushes;
 pub mod growth;
 mod history;

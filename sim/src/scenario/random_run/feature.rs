@@ -39,6 +39,7 @@ pub enum Feature {
     WriteBack,
     Races,
     Classes,
+    Feed,
 }
 
 /// What a cluster must have for a feature.
@@ -58,7 +59,7 @@ pub(super) struct Needs {
 
 impl Feature {
     /// All features, in the order in which they act.
-    pub const ALL: [Feature; 19] = [
+    pub const ALL: [Feature; 20] = [
         Feature::Files,
         Feature::Mounts,
         Feature::Locks,
@@ -78,6 +79,7 @@ impl Feature {
         Feature::WriteBack,
         Feature::Races,
         Feature::Classes,
+        Feature::Feed,
     ];
 
     /// Returns the name that selects the feature in `--with`.
@@ -103,6 +105,7 @@ impl Feature {
             Feature::WriteBack => "write-back",
             Feature::Races => "races",
             Feature::Classes => "classes",
+            Feature::Feed => "feed",
         }
     }
 
@@ -129,6 +132,7 @@ impl Feature {
             Feature::WriteBack => "Mounts queue changes and get killed. A prefix stays.",
             Feature::Races => "Mounts race for names. One wins, and old paths are gone.",
             Feature::Classes => "Data moves between SSDs and HDDs. The moves come to an end.",
+            Feature::Feed => "Readers follow a tree's changes. No gap is silent.",
         }
     }
 
@@ -154,9 +158,11 @@ impl Feature {
             Feature::Coding => Needs { stripes: true, ..nothing },
             // After a switch of sites, two more machines compete to run the mirror.
             Feature::Mirror => Needs { admins: 3, ..nothing },
-            Feature::Users | Feature::Upgrades | Feature::Snapshots | Feature::Recoveries => {
-                nothing
-            }
+            Feature::Users
+            | Feature::Upgrades
+            | Feature::Snapshots
+            | Feature::Recoveries
+            | Feature::Feed => nothing,
         }
     }
 
@@ -208,11 +214,12 @@ impl FeatureSet {
     /// Draws at least two features that can be combined.
     pub(super) fn draw(random: &mut Random) -> FeatureSet {
         loop {
-            let others = Feature::ALL.into_iter().filter(|feature| *feature != Feature::Classes);
+            let others = Feature::ALL.into_iter().filter(|feature| *feature < Feature::Classes);
             let mut features = FeatureSet(others.filter(|_| random.chance(ENABLED_PPM)).collect());
             if features.0.len() >= 2 && features.check().is_ok() {
-                // Draw this one last, so that it does not change the other features of a seed.
+                // Draw these last, so that they do not change the other features of a seed.
                 features.0.extend(random.chance(ENABLED_PPM).then_some(Feature::Classes));
+                features.0.extend(random.chance(ENABLED_PPM).then_some(Feature::Feed));
                 return features;
             }
         }

@@ -10,6 +10,7 @@ mod csi;
 mod delegations;
 mod erasure;
 mod faults;
+mod feed;
 mod identity;
 mod interfaces;
 mod leases;

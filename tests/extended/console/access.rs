@@ -322,3 +322,24 @@ fn an_upload_does_not_create_a_moved_folder_again() {
     }
     assert!(office.console.cluster.names("pay/private/").is_empty());
 }
+
+/// Tests guarantees 250 and 252.
+#[test]
+fn the_activity_page_shows_each_change_once_and_only_to_those_who_may_list() {
+    let Office { dev, bob, .. } = &Office::start();
+    assert!(dev.get("activity?name=pay").text().contains("Changes are not recorded"));
+    assert_eq!(post(dev, "add-watch?name=pay", "").status, 303);
+
+    assert_eq!(dev.change("PUT", "upload?name=pay&path=scan").body("scan").send().status, 204);
+    assert_eq!(post(dev, "rename?name=pay/scan", "to=bill").status, 303);
+    assert_eq!(post(dev, "delete?name=pay/bill", "").status, 303);
+
+    let page = dev.get("activity?name=pay").text();
+    let changes = page.split("<small>").skip(1).filter_map(|text| text.split(' ').next());
+    assert_eq!(Vec::from_iter(changes), ["deleted", "renamed", "created"], "{page}");
+    assert!(dev.get("trash?name=pay").text().contains(" ago by <bdi>dev"));
+    assert!(!bob.get("activity?name=pay").text().contains("bill"));
+
+    assert_eq!(post(dev, "remove-watch?name=pay&user=dev", "").status, 303);
+    assert!(dev.get("activity?name=pay").text().contains("Changes are not recorded"));
+}

@@ -651,8 +651,25 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
 
     cases.extend(object_cases(fixture, user));
     cases.extend(lease_cases(fixture));
+    cases.extend(feed_cases(fixture));
     cases.extend(delegation_cases(fixture, user));
     cases
+}
+
+/// Returns the requests about the feed of changes. Following comes first, because it starts a watch.
+fn feed_cases(fixture: &Fixture) -> Vec<Case> {
+    let directory = name(SECRET).prefix();
+    let read = ReadFeed { name: directory.clone(), start: FeedStart::Now, limit: 10 };
+    let files = vec![(fixture.file.inode, Program::default())];
+
+    vec![
+        case(By::Name, FollowFeed(read.clone())),
+        case(By::Name, read),
+        case(By::Name, fixture.once(AddWatch { directory: directory.clone() })),
+        case(By::Nothing, fixture.once(RemoveWatch { directory, user: None })),
+        case(By::Nothing, ListWatches { after: None }),
+        case(By::Nothing, ReportOpenFiles { files }),
+    ]
 }
 
 /// Returns the requests about read leases. They name a holder that the leader does not know.

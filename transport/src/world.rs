@@ -26,7 +26,7 @@ mod turns;
 mod worker;
 
 pub use failure::{Intensity, RestartBudget, TaskFailure, TaskRestarts, TaskStatistics};
-pub use https::https_algorithms;
+pub use https::{HttpsClient, https_algorithms};
 pub use quic_runtime::QuicRuntime;
 pub use running_time::{Expired, Stopwatch};
 pub use scope::{Killed, Offload, OwnedTask, Scope, Task};
@@ -86,9 +86,8 @@ pub trait Network: Send + Sync + 'static {
 
     /// Sends an HTTPS request, and returns the whole response. The caller must limit the time.
     ///
-    /// The server's certificate must come from one of the `authorities` (DER), or from one of the
-    /// system's if there are none. A network without HTTPS keeps this default, which fails.
-    fn https(&self, _request: HttpsRequest, _authorities: Vec<Vec<u8>>) -> HttpsExchange {
+    /// A network without HTTPS keeps this default, which fails.
+    fn https(&self, _request: HttpsRequest, _client: Arc<HttpsClient>) -> HttpsExchange {
         Box::pin(std::future::ready(Err(io::ErrorKind::Unsupported.into())))
     }
 }

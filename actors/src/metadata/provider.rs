@@ -18,7 +18,7 @@ use dfs_core::model::{Provider, SignOnRefusal};
 use dfs_core::types::time::WallTime;
 use dfs_metadata::{ProviderRecord, RecordSignIn};
 use dfs_transport::lock::Mutex;
-use dfs_transport::world::World;
+use dfs_transport::world::{HttpsClient, World};
 use http::Request;
 use jsonwebtoken::jwk::Jwk;
 use serde::Deserialize;
@@ -199,8 +199,8 @@ async fn get<T: DeserializeOwned>(
     let failed = |cause: &dyn std::fmt::Display| unreachable(format_args!("{cause} ({url:?})"));
 
     let request = Request::get(url).body(Bytes::new()).map_err(|error| failed(&error))?;
-    let exchange =
-        timeout(REQUEST_WITHIN, world.network.https(request, provider.authorities.clone()));
+    let client = HttpsClient::new(provider.authorities.clone());
+    let exchange = timeout(REQUEST_WITHIN, world.network.https(request, client.into()));
     let response =
         exchange.await.map_err(|_| failed(&"no response"))?.map_err(|error| failed(&error))?;
     if !response.status().is_success() {

@@ -1,69 +1,197 @@
-//! A small HTTPS client, with which the metadata leader talks to identity providers.
+//! A small HTTP client, with which metadata nodes talk to identity providers and to the targets of
+//! notifications.
 //!
-//! Each request has its own connection. Deliberately absent: plain HTTP, redirects and proxies, so
-//! a request reaches only the host that its URL names.
+//! Deliberately absent: redirects and proxies, so a request reaches only the host that its URL
+//! names.
 
+use crate::lock::Mutex;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, HOST};
-use http::{HeaderValue, Request, Response};
+use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 /// Maximum size of a response's body, in bytes.
 const BODY_BYTES_MAX: usize = 1 << 20;
+/// A connection is not used again after this long, because a firewall may have dropped it silently.
+const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// The authorities that the operating system trusts. They are read once, at their first use.
 static SYSTEM_AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> =
     LazyLock::new(|| rustls_native_certs::load_native_certs().certs);
 
-/// Sends a request. See [`Network::https`](super::Network::https).
-pub(super) async fn send(
-    mut request: Request<Bytes>,
+/// Whom to trust, and the connections that are kept. Pass it to [`Network::https`].
+///
+/// It keeps as many connections as it has had concurrent requests. A request that fails on a kept
+/// connection is sent again, so the server can receive it twice.
+///
+/// An unknown host fails with [`io::ErrorKind::NotFound`], and a TLS handshake with
+/// [`io::ErrorKind::InvalidData`].
+///
+/// [`Network::https`]: super::Network::https
+pub struct HttpsClient {
     authorities: Vec<Vec<u8>>,
-) -> io::Result<Response<Bytes>> {
-    let uri = request.uri().clone();
-    let (Some("https"), Some(authority)) = (uri.scheme_str(), uri.authority()) else {
-        return Err(io::Error::other("the URL does not begin with https://"));
-    };
-    let host = authority.host().trim_matches(['[', ']']);
-    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    /// True if URLs may begin with `http://`.
+    pub allows_http: bool,
+    idle: Mutex<Vec<Connection>>,
+    /// Held during a DNS lookup.
+    lookup: Arc<tokio::sync::Mutex<()>>,
+}
 
-    // HTTP/1.1 has the host in a header, and only the path in the request line.
-    let host_header = HeaderValue::from_str(authority.as_str()).map_err(io::Error::other)?;
-    request.headers_mut().insert(HOST, host_header);
-    request.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/json"));
-    *request.uri_mut() = uri.path_and_query().cloned().map_or_default(Into::into);
+struct Connection {
+    /// A URL with the scheme, the host and the port of the server.
+    origin: Uri,
+    sender: SendRequest<Full<Bytes>>,
+    /// Moves the bytes. It runs only during a request.
+    driver: BoxFuture<'static, !>,
+    used_at: Instant,
+}
 
-    let socket = TcpStream::connect((host, authority.port_u16().unwrap_or(443))).await?;
-    let stream = connector(authorities)?.connect(name, socket).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(io::Error::other)?;
+impl HttpsClient {
+    /// Creates a client that trusts these authorities (DER), or the system's if there are none.
+    #[must_use]
+    pub fn new(authorities: Vec<Vec<u8>>) -> HttpsClient {
+        HttpsClient {
+            authorities,
+            allows_http: false,
+            idle: Mutex::default(),
+            lookup: Arc::default(),
+        }
+    }
 
-    let exchange = async {
-        let response =
-            sender.send_request(request.map(Full::new)).await.map_err(io::Error::other)?;
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(io::Error::other)?;
-        Ok(Response::from_parts(head, body.to_bytes()))
-    };
-    // The exchange reports a failed connection, and may outlast one that the server has closed.
-    let drive_connection = async {
-        let _ = connection.await;
-        std::future::pending().await
-    };
+    pub(super) async fn send(&self, mut request: Request<Bytes>) -> io::Result<Response<Bytes>> {
+        // HTTP/1.1 has the host in a header, and only the path in the request line.
+        let uri = request.uri().clone();
+        let authority = uri.authority().map_or("", http::uri::Authority::as_str);
+        let host_header = HeaderValue::from_str(authority).map_err(io::Error::other)?;
+        request.headers_mut().insert(HOST, host_header);
+        request.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/json"));
+        *request.uri_mut() = uri.path_and_query().cloned().map_or_default(Into::into);
 
-    tokio::select! {
-        biased;
-        result = exchange => result,
-        never = drive_connection => never,
+        // The server may have closed a kept connection at any time.
+        if let Some(connection) = self.take_idle(&uri)
+            && let Ok(response) = self.exchange(connection, request.clone()).await
+        {
+            return Ok(response);
+        }
+        self.exchange(self.connect(uri).await?, request).await
+    }
+
+    fn take_idle(&self, uri: &Uri) -> Option<Connection> {
+        let mut idle = self.idle.lock();
+        idle.retain(|Connection { origin, used_at, .. }| {
+            (origin.scheme(), origin.authority()) == (uri.scheme(), uri.authority())
+                && used_at.elapsed() < IDLE_MAX
+        });
+        idle.pop()
+    }
+
+    async fn connect(&self, uri: Uri) -> io::Result<Connection> {
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        let (is_encrypted, default_port) = match uri.scheme_str() {
+            Some("https") => (true, 443),
+            Some("http") if self.allows_http => (false, 80),
+            _ => return Err(io::Error::other("the URL does not begin with https://")),
+        };
+
+        let addresses = self.resolve(host.clone(), uri.port_u16().unwrap_or(default_port)).await?;
+        let socket = TcpStream::connect(&addresses[..]).await?;
+        socket.set_nodelay(true)?;
+        if !is_encrypted {
+            return Connection::open(uri, socket).await;
+        }
+
+        let name = ServerName::try_from(host).map_err(io::Error::other)?;
+        Connection::open(uri, self.connector()?.connect(name, socket).await?).await
+    }
+
+    /// Looks up a host, one at a time.
+    ///
+    /// A lookup cannot be cancelled, so a silent name server would use up the node's pool of threads.
+    #[allow(clippy::disallowed_methods, reason = "the thread only calls the system's resolver")]
+    async fn resolve(&self, host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
+        let turn = self.lookup.clone().lock_owned().await;
+        let (sender, receiver) = oneshot::channel();
+        std::thread::Builder::new().spawn(move || {
+            let _ = sender.send((host, port).to_socket_addrs());
+            drop(turn);
+        })?;
+
+        let addresses = receiver.await.map_err(io::Error::other)?;
+        Ok(addresses.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))?.collect())
+    }
+
+    fn connector(&self) -> io::Result<TlsConnector> {
+        let mut roots = RootCertStore::empty();
+        if self.authorities.is_empty() {
+            roots.add_parsable_certificates(SYSTEM_AUTHORITIES.iter().cloned());
+        } else {
+            roots.add_parsable_certificates(self.authorities.iter().map(|der| der[..].into()));
+        }
+
+        let config = ClientConfig::builder_with_provider(https_algorithms())
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        Ok(TlsConnector::from(Arc::new(config)))
+    }
+
+    /// Sends a request, reads the whole response, and keeps the connection if that succeeds.
+    async fn exchange(
+        &self,
+        mut connection: Connection,
+        request: Request<Bytes>,
+    ) -> io::Result<Response<Bytes>> {
+        let Connection { sender, driver, .. } = &mut connection;
+        let exchange = async {
+            sender.ready().await?;
+            let (head, body) = sender.send_request(request.map(Full::new)).await?.into_parts();
+            let body = Limited::new(body, BODY_BYTES_MAX).collect().await?;
+            Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Response::from_parts(
+                head,
+                body.to_bytes(),
+            ))
+        };
+
+        let response = tokio::select! {
+            biased;
+            never = driver => never,
+            result = exchange => result.map_err(io::Error::other)?,
+        };
+        self.idle.lock().push(Connection { used_at: Instant::now(), ..connection });
+        Ok(response)
+    }
+}
+
+impl Connection {
+    async fn open(
+        origin: Uri,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    ) -> io::Result<Connection> {
+        let (sender, connection) =
+            handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+
+        // The exchange reports a failed connection, and may outlast one that the server has closed.
+        let driver = Box::pin(async {
+            let _ = connection.await;
+            std::future::pending().await
+        });
+        Ok(Connection { origin, sender, driver, used_at: Instant::now() })
     }
 }
 
@@ -72,20 +200,4 @@ pub(super) async fn send(
 #[expect(deprecated, reason = "ring has no post-quantum key exchange, but is our only TLS library")]
 pub fn https_algorithms() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
-}
-
-fn connector(authorities: Vec<Vec<u8>>) -> io::Result<TlsConnector> {
-    let mut roots = RootCertStore::empty();
-    if authorities.is_empty() {
-        roots.add_parsable_certificates(SYSTEM_AUTHORITIES.iter().cloned());
-    } else {
-        roots.add_parsable_certificates(authorities.into_iter().map(CertificateDer::from));
-    }
-
-    let config = ClientConfig::builder_with_provider(https_algorithms())
-        .with_safe_default_protocol_versions()
-        .map_err(io::Error::other)?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    Ok(TlsConnector::from(Arc::new(config)))
 }

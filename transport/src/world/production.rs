@@ -74,9 +74,9 @@ impl Network for UdpNetwork {
     fn https(
         &self,
         request: super::HttpsRequest,
-        authorities: Vec<Vec<u8>>,
+        client: Arc<super::HttpsClient>,
     ) -> super::HttpsExchange {
-        Box::pin(super::https::send(request, authorities))
+        Box::pin(async move { client.send(request).await })
     }
 
     #[allow(clippy::disallowed_methods, reason = "the one owner of UDP sockets")]

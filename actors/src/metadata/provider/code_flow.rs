@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dfs_core::model::{ClientSecret, Provider, SignOnRefusal};
 use dfs_core::wire::metadata::{Authorization, AuthorizationCode, IdToken};
 use dfs_metadata::ProviderRecord;
-use dfs_transport::world::World;
+use dfs_transport::world::{HttpsClient, World};
 use http::Request;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use serde::Deserialize;
@@ -82,7 +82,8 @@ impl Providers {
         let exchange = async {
             let request =
                 token_request(&published.discovery.token_endpoint, settings, secret, code);
-            let response = world.network.https(request.ok()?, settings.authorities.clone()).await;
+            let client = HttpsClient::new(settings.authorities.clone());
+            let response = world.network.https(request.ok()?, client.into()).await;
             serde_json::from_slice(response.ok()?.body()).ok()
         };
         let response: Option<TokenResponse> =

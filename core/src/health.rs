@@ -8,6 +8,7 @@
 //! metadata nodes keep a majority. A check that is not finished also counts as a problem.
 
 mod absence;
+pub mod alert;
 mod cause;
 mod clock;
 mod finding;
@@ -50,9 +51,17 @@ impl ClusterSummary {
     #[must_use]
     pub fn for_level(mut self, level: FormatLevel) -> ClusterSummary {
         if level < FormatLevel::RELEASE_0_5 {
-            self.problems.retain(|problem| !matches!(problem, Problem::RecoveryUnconfirmed(_)));
-            self.problems.retain(|problem| !matches!(problem, Problem::BucketModesOpen(..)));
-            self.problems.retain(|problem| !matches!(problem, Problem::MirrorKeepsAccess(_)));
+            self.problems.retain(|problem| {
+                !matches!(
+                    problem,
+                    Problem::RecoveryUnconfirmed(_)
+                        | Problem::BucketModesOpen(..)
+                        | Problem::MirrorKeepsAccess(_)
+                        | Problem::TargetLags(..)
+                        | Problem::TargetMissedEvents(_)
+                        | Problem::AuditLogFails(_)
+                )
+            });
         }
         self
     }

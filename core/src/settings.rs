@@ -88,6 +88,8 @@ pub struct ClusterSettings {
     pub feed_kept_ms: u64,
     /// The size at which the feed of a watched directory drops its oldest events, in MiB.
     pub feed_max_mib: u64,
+    /// 1 if the metadata nodes write audit logs, and 0 if they do not.
+    pub audit: u64,
     /// A setting for tests only. It belongs to
     /// [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL).
     pub trial_note_max: u64,
@@ -174,6 +176,7 @@ impl Default for ClusterSettings {
             warn_if_shrunk: 1,
             feed_kept_ms: 7 * 24 * 60 * 60 * 1000,
             feed_max_mib: 256,
+            audit: 0,
             trial_note_max: 1_000,
             is_encrypted: false,
         }
@@ -266,6 +269,12 @@ impl ClusterSettings {
     #[must_use]
     pub fn has_remote_metrics(&self) -> bool {
         self.remote_metrics == 1
+    }
+
+    /// Returns true if the metadata nodes write audit logs.
+    #[must_use]
+    pub fn is_audited(&self) -> bool {
+        self.audit == 1
     }
 
     /// Returns true if the health checks expect the failure domains of removed storage nodes too.

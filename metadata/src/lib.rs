@@ -11,8 +11,8 @@
 //!
 //! Each folder imports only from those before it: `repair`, `table`, `record`, `state`, `cluster`,
 //! `blob`, `inode`, `session`, `tree`, `commit`, `object`, `replica`, `access`, `feed`,
-//! `identity`, `bucket`, `snapshot`, `reference`, `delegation`, `mirror`, `query`, `upkeep`, `log`,
-//! `read_lease`, `lease`, `backup`, `prepared`, `level_4`.
+//! `identity`, `notification`, `bucket`, `snapshot`, `reference`, `delegation`, `mirror`, `query`,
+//! `upkeep`, `log`, `read_lease`, `lease`, `backup`, `prepared`, `level_4`.
 //!
 //! [`repair`] and [`lease`] are not part of the state machine. The leader keeps them in memory.
 //!
@@ -59,6 +59,7 @@ pub mod lease;
 pub mod level_4;
 mod log;
 mod mirror;
+mod notification;
 mod object;
 pub mod prepared;
 mod query;
@@ -155,6 +156,11 @@ pub use mirror::revoked_access::{RevokedAccessScan, scan_revoked_access};
 pub use mirror::setup_query::{describe_setup, show_recorded_setup};
 pub use mirror::status::{accept_mirror_report, all_mirrors, show_mirror, trace_inode};
 pub use mirror::writer::{mirrors_above, stored_writers};
+pub use notification::delivery::{
+    Delivered, DeliveryPage, ObjectNotice, RecordDelivery, delivery_cursors, next_delivery,
+};
+pub use notification::rule::show_notifications;
+pub use notification::target::{OpenTarget, list_targets, open_targets, seal_target, targets};
 pub use query::effective::{
     list_access, list_grants, show_access, show_grants, show_public_rights,
 };
@@ -185,6 +191,7 @@ pub use read_lease::read_set::TrackedView;
 pub use record::{
     Caller, DelegationRecord, HistoryProgress, NodeRecord, ProviderRecord, ReservedIds, TrashKey,
 };
+pub use record::{DeliveryCursor, TargetRecord};
 pub use reference::abandon::AbandonReference;
 pub use reference::query::{find_references, list_kept_blobs, list_references, locate_open_blob};
 pub use replica::census::{AdvanceCensus, CensusView};

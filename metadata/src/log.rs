@@ -1,5 +1,6 @@
 //! The entries and commands of the Raft log.
 
+mod audit;
 mod authorization;
 pub mod batch;
 pub mod command;

@@ -8,7 +8,7 @@ use dfs_core::model::FeedRefusal;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::advice::Advice;
 use dfs_core::types::shell_command::ShellCommand;
-use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal, SignOnRefusal};
+use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal, NotificationRefusal, SignOnRefusal};
 
 /// Returns the refusal's message, followed by the command that ends it, if it needs one.
 #[must_use]
@@ -52,6 +52,14 @@ pub fn explain_refusal(refusal: &Refusal) -> Advice {
         ),
         Refusal::Feed(FeedRefusal::NotWatched) => {
             advice!("somebody who may manage it can start that with {}", "watches add")
+        }
+        Refusal::Notification(NotificationRefusal::UnknownTarget(_)) => advice!(
+            "{} shows your targets, and an administrator gives you one with {}",
+            "notify list",
+            "notify add --user"
+        ),
+        Refusal::Notification(NotificationRefusal::PlainHttp) => {
+            advice!("use https://, or pass {}", "--allow-http")
         }
         _ => return refusal.to_string().into(),
     };

@@ -157,6 +157,7 @@ impl Refusal {
             | Refusal::Mirror(_)
             | Refusal::SignOn(_)
             | Refusal::Feed(_)
+            | Refusal::Notification(_)
             | Refusal::DelegationLost
             | Refusal::LockLost => Request,
         }

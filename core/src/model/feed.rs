@@ -199,6 +199,21 @@ pub enum FeedEvent {
     Decision(Box<Decision>, Initiator),
     /// Events are missing here. A reader that keeps a copy of the tree must list it again.
     Gap(GapReason),
+    /// An administrative command that has no event. Only the audit log reads these.
+    Command(Box<AuditedCommand>),
+}
+
+/// A command in the audit log's feed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditedCommand {
+    /// The name of its type.
+    pub name: String,
+    /// The command as it is in the log, unless it is too large.
+    pub encoded: Option<Vec<u8>>,
+    /// The path that it is about, if any.
+    pub path: Option<NameBytes>,
+    /// Who has sent it.
+    pub by: Initiator,
 }
 
 /// What a directory is watched for.

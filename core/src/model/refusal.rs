@@ -580,6 +580,9 @@ pub enum Refusal {
     /// A request about the feed of changes is refused.
     #[error(transparent)]
     Feed(#[from] crate::model::FeedRefusal),
+    /// A rule of targets or notifications forbids the request.
+    #[error(transparent)]
+    Notification(#[from] crate::model::NotificationRefusal),
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.

@@ -64,6 +64,8 @@ pub enum SettingKey {
     FeedKeptMs,
     /// The size of one feed: [`ClusterSettings::feed_max_mib`].
     FeedMaxMib,
+    /// Whether the metadata nodes write audit logs: [`ClusterSettings::audit`].
+    Audit,
     /// A setting that only upgrade tests use. This variant must remain the last.
     TrialNoteMax,
 }
@@ -348,6 +350,15 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         about: "MiB of changes that each watched directory keeps",
     },
     ClusterSetting {
+        key: SettingKey::Audit,
+        name: "audit",
+        unit: SettingUnit::Count,
+        min: 0,
+        max: 1,
+        relation: None,
+        about: "1 if each metadata node writes an audit log of all changes and refusals",
+    },
+    ClusterSetting {
         key: SettingKey::TrialNoteMax,
         name: "trial_note_max",
         unit: SettingUnit::Count,
@@ -369,9 +380,10 @@ impl SettingKey {
     #[must_use]
     pub fn level(self) -> FormatLevel {
         match self {
-            SettingKey::WarnIfShrunk | SettingKey::FeedKeptMs | SettingKey::FeedMaxMib => {
-                FormatLevel::RELEASE_0_5
-            }
+            SettingKey::WarnIfShrunk
+            | SettingKey::FeedKeptMs
+            | SettingKey::FeedMaxMib
+            | SettingKey::Audit => FormatLevel::RELEASE_0_5,
             SettingKey::TrialNoteMax => FormatLevel::TRIAL,
             _ => FormatLevel::BASE,
         }
@@ -460,6 +472,7 @@ impl ClusterSettings {
             SettingKey::WarnIfShrunk => self.warn_if_shrunk,
             SettingKey::FeedKeptMs => self.feed_kept_ms,
             SettingKey::FeedMaxMib => self.feed_max_mib,
+            SettingKey::Audit => self.audit,
             SettingKey::TrialNoteMax => self.trial_note_max,
         }
     }
@@ -498,6 +511,7 @@ impl ClusterSettings {
             SettingKey::WarnIfShrunk => self.warn_if_shrunk = value,
             SettingKey::FeedKeptMs => self.feed_kept_ms = value,
             SettingKey::FeedMaxMib => self.feed_max_mib = value,
+            SettingKey::Audit => self.audit = value,
             SettingKey::TrialNoteMax => self.trial_note_max = value,
         }
         Ok(())

@@ -97,6 +97,8 @@ impl Cost {
                 SnapshotSchedules,
                 CredentialExpiry,
                 FeedExpiry,
+                Notifications,
+                AuditLog,
                 ChunkWrites,
                 ChunkFlushes,
                 Housekeeping,
@@ -114,7 +116,7 @@ impl Cost {
                 MirrorRunner,
                 VolumeAdoption,
             ],
-            Cost::Damage => &[RepairScan, Replication],
+            Cost::Damage => &[RepairScan, Alerts, Replication],
             Cost::Size => &[Audit, Lifecycle, Scrub, Inventory, RaftMembers, BackupCheck],
         }
     }
@@ -148,6 +150,7 @@ impl Cost {
                 "nodes activate",
                 "events",
                 "watches",
+                "notify",
                 "locks",
                 "scans",
                 "top",

@@ -129,6 +129,12 @@ task_names! {
     SnapshotSchedules = "snapshot-schedules",
     /// Removes expired access keys, and pauses users who no longer sign in.
     CredentialExpiry = "credential-expiry",
+    /// Sends the events of notifications to their targets.
+    Notifications = "notifications",
+    /// Sends the changes of the cluster's health to targets.
+    Alerts = "alerts",
+    /// Writes the audit log.
+    AuditLog = "audit-log",
 
     // In storage nodes.
 

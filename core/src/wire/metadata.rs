@@ -23,6 +23,7 @@ mod lost_files;
 mod mirror;
 mod mirror_setup;
 mod mirrored_directory;
+mod notification;
 mod object;
 mod once;
 mod operation;
@@ -58,6 +59,7 @@ pub use lost_files::*;
 pub use mirror::*;
 pub use mirror_setup::*;
 pub use mirrored_directory::*;
+pub use notification::*;
 pub use object::*;
 pub use once::Once;
 pub use operation::*;
@@ -79,6 +81,7 @@ pub use crate::model::delegation::*;
 pub use crate::model::feed::*;
 pub use crate::model::mirror::*;
 pub use crate::model::mirror_setup::*;
+pub use crate::model::notification::*;
 pub use crate::model::session::{
     CacheClaim, DropUnusedClaims, EndSession, Lock, LockKind, LockMode, OpenSession, ResumeSession,
     SetClaim,

@@ -18,7 +18,7 @@ use crate::placement::survival::Exposure;
 use crate::types::id::{InodeId, NodeId, NodeName};
 use crate::types::time::WallTime;
 use crate::types::unit::ByteCount;
-use crate::wire::metadata::{EventPlace, ExpiringKeys, HeldBackups, MemberFault};
+use crate::wire::metadata::{EventPlace, ExpiringKeys, HeldBackups, MemberFault, TargetProgress};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use strum::VariantArray;
@@ -194,6 +194,12 @@ pub enum Problem {
     RecoveryUnconfirmed(WithdrawalKind),
     /// This mirror target still gives access that its source has revoked.
     MirrorKeepsAccess(InodeId),
+    /// The target with this name has not accepted its events or alerts in time.
+    TargetLags(String, TargetProgress),
+    /// The target with this name has missed events in the last day.
+    TargetMissedEvents(String),
+    /// This metadata node cannot write its audit log.
+    AuditLogFails(NodeId),
 }
 
 impl Problem {
@@ -250,6 +256,9 @@ impl Problem {
             Problem::CodingHeldBack(_) => ProblemKind::CodingHeldBack,
             Problem::ParityDisputed(_) => ProblemKind::ParityDisputed,
             Problem::MirrorKeepsAccess(_) => ProblemKind::MirrorKeepsAccess,
+            Problem::TargetLags(..) => ProblemKind::TargetLags,
+            Problem::TargetMissedEvents(_) => ProblemKind::TargetMissedEvents,
+            Problem::AuditLogFails(_) => ProblemKind::AuditLogFails,
             Problem::MirrorFaulty(_, fault) => match fault {
                 MirrorFault::Late => ProblemKind::MirrorLate,
                 MirrorFault::Fails => ProblemKind::MirrorFails,

@@ -262,6 +262,14 @@ crate::requests! {
         187 report_requests       GatewayRequests           => () [Gateway] Role;
         188 list_gateway_requests ListGatewayRequests       => Vec<(String, GatewayRequests)> [Client, Host] Observer;
 
+        // Targets and notifications.
+        228 add_target            Once<AddTarget>           => AddedTarget [Admin] Admin;
+        229 remove_target         Once<RemoveTarget>        => Option<u64> [Admin] Admin;
+        230 test_target           TestTarget                => Option<DeliveryFault> [Admin] Admin;
+        231 list_targets          ListTargets               => Vec<TargetInfo> [Client] User;
+        232 change_notifications  Once<ChangeNotifications> => () [Client, Gateway] Manage;
+        233 show_notifications    ShowNotifications         => Option<NotifyingDirectory> [Client, Gateway] Manage;
+
         // Reads of blobs with hidden bytes.
         195 permit_read           PermitRead                => ReadPermit [Client, Metadata] Read;
 

@@ -9,6 +9,7 @@ use crate::inode::requester::NOBODY;
 use crate::inode::{
     acceptance, account, bucket, fence, grants, inodes, mark, public_access, retention,
 };
+use crate::notification::rule;
 use crate::record::{EntryTarget, Resource};
 use crate::state::{
     BUCKET_MODES, BUCKET_SETTINGS, BUCKETS, KEPT_VERSIONS, LOCK_LIMITS, MULTIPARTS, OWNED_BUCKETS,
@@ -215,6 +216,7 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     tx.counters.versioned_buckets -= u64::from(bucket.versioning != Versioning::Off);
     public_access::set_block(tx, &mut bucket, None);
     tx.delete(BUCKET_SETTINGS, id);
+    rule::edit(tx, &bucket.name.directory().prefix(), |notifications| notifications.0.clear())?;
     if LOCK_LIMITS.contains(&tx.state, id)? {
         tx.delete(LOCK_LIMITS, id);
     }

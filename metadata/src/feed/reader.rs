@@ -49,6 +49,10 @@ pub fn read_audit_feed(
     start: FeedStart,
     limit: u32,
 ) -> Result<FeedPage, MetadataError> {
+    // Another watch on the root does not turn the audit log on.
+    feed::is_watched_for(view, WatchKind::Audit, &NameBytes::default())?
+        .ok_or(Refusal::Feed(FeedRefusal::NotWatched))?;
+
     match start {
         FeedStart::Cursor(next) if next.position > query::counters(view)?.next_commit => {
             Ok(FeedPage { entries: Vec::new(), next, more: false })

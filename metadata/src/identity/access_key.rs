@@ -7,10 +7,13 @@
 use crate::access::caller;
 use crate::cluster::{origin, secret};
 use crate::record::{AccessKeyRecord, SecretRecord};
-use crate::state::{ACCESS_KEYS, KEY_DEADLINES, PROVIDERS, SECRETS, Transaction, USER_KEYS, USERS};
+use crate::state::{
+    ACCESS_KEYS, KEY_DEADLINES, PROVIDERS, SECRETS, TARGETS, Transaction, USER_KEYS, USERS,
+};
 use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::limit::{
     ACCESS_KEYS_PER_USER_MAX, EXPIRED_KEY_KEPT, LINKS_PER_USER_MAX, LIST_PAGE_MAX, PROVIDERS_MAX,
+    TARGETS_MAX,
 };
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
@@ -28,14 +31,16 @@ pub struct AddAccessKey {
     pub record: AccessKeyRecord,
 }
 
-/// Returns for each provider's client secret, and for each key of the first page, whether it
+/// Returns for each provider's and target's secret, and for each key of the first page, whether it
 /// was made with `secret`. That page is a random sample, unless the keys were imported.
 pub fn made_with(secret: KeySecret, view: &dyn StateReader) -> Result<Vec<bool>, StateError> {
     let fingerprint = secret.fingerprint();
     let keys = ACCESS_KEYS.range(..).rows(view, LIST_PAGE_MAX)?;
     let providers = PROVIDERS.range(..).rows(view, PROVIDERS_MAX)?;
+    let targets = TARGETS.range(..).rows(view, TARGETS_MAX)?;
 
     let sealed = providers.iter().filter_map(|(_, record)| record.settings.client_secret.as_ref());
+    let sealed = sealed.chain(targets.iter().map(|(_, record)| &record.sealed));
     let keys = keys.iter().map(|(_, key)| key.fingerprint == fingerprint);
     Ok(keys.chain(sealed.map(|sealed| secret.open(sealed).is_some())).collect())
 }

@@ -10,6 +10,7 @@ use crate::cluster::request;
 use crate::feed::watch;
 use crate::identity::{access_key_request, console};
 use crate::mirror::setup_query;
+use crate::notification::rule;
 use crate::reference::query;
 use crate::snapshot;
 use crate::table::MetadataError;
@@ -84,6 +85,9 @@ impl Command {
             | Command::SetBucketOwner(_)
             | Command::RemoveUser(_)
             | Command::SetProvider(_)
+            | Command::SetTarget(_)
+            | Command::RemoveTarget(_)
+            | Command::RecordDelivery(_)
             | Command::RemoveProvider(_)
             | Command::BindUser(_)
             | Command::RecordSignIn(_)
@@ -165,6 +169,7 @@ impl Command {
                 access.require(&FileTarget::Inode(request.root), Right::Write)
             }
             Command::ChangeGrant(change) => access.require(&change.directory, Right::Manage),
+            Command::ChangeNotifications(change) => rule::may_change(access, change),
             Command::SetQuota(set) => access.require_on_parent(&set.target, Right::Manage),
             Command::AddAccessKey(add) => {
                 access_key_request::may_add_access_key(access, &add.record.info)

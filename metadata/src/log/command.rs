@@ -54,6 +54,8 @@ use crate::inode::level_4::{self, NarrowGrants};
 use crate::inode::overdraft::{self, SetOverdraftLimit};
 use crate::inode::reservation;
 use crate::mirror::{self, copy, role, round, setup};
+use crate::notification::delivery::{self, RecordDelivery};
+use crate::notification::{rule, target};
 use crate::object;
 use crate::record::ReservedIds;
 use crate::reference::abandon::{self, AbandonReference};
@@ -107,6 +109,7 @@ use dfs_core::model::{
     SetSnapshotSchedule, SkipRevocationLists, SnapshotAction, SnapshotInfo, StoredObject,
     TakeMirrorSnapshot, TouchFiles,
 };
+use dfs_core::model::{ChangeNotifications, RemoveTarget, SetTarget};
 use dfs_core::placement::class::ClassPreference;
 use dfs_core::settings::{ClusterSettings, SettingKey};
 use dfs_core::types::id::{Incarnation, InodeId, KeyId, NodeId, Role, SessionId};
@@ -492,6 +495,15 @@ commands! {
     repeatable ReportOpenFiles => (),              writer::report;
         { files } "report the writers of {} files", files.len();
     repeatable ExpireFeeds     => (),              crate::feed::expiry::expire;
+    once       SetTarget       => bool,            target::set;
+        { settings } "set up the target {:?} for {:?}", settings.name, settings.users;
+    once       RemoveTarget    => Option<u64>,     target::remove;
+        { name } "remove the target {name:?}";
+    once       ChangeNotifications => (),          rule::change;
+        { removed, added } "replace {} with {:?}",
+        removed.as_ref().map_or("all notifications".into(), |id| format!("the notification {id:?}")),
+        Vec::from_iter(added.iter().map(|new| format!("{} to {}", new.id, new.target())));
+    repeatable RecordDelivery  => (),              delivery::record;
 
     [TRIAL]
     once       SetNote         => u64,             user_change::set_note;
@@ -585,6 +597,7 @@ impl Command {
             | Command::ChangeSnapshot(_)
             | Command::AdvanceMirror(_) => SNAPSHOT_ROWS_PER_ENTRY_MAX,
             Command::SetMembership(SetMembership { users, .. }) => users.len(),
+            Command::RemoveTarget(_) => dfs_core::limit::TARGET_DIRECTORIES_MAX,
             Command::RecordSetup(request) => request.removed.len() + request.entries.len(),
             Command::TakeClaims(TakeClaims { claims }) => claims.len(),
             Command::CheckedBatch(batch) => match batch.delegation {

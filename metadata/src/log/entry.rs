@@ -264,6 +264,7 @@ impl Entry {
             exclusion::settle(tx)?;
         }
 
+        self.command.audit(tx)?;
         if let Some(events) = events {
             for decision in events.decisions(&outcome) {
                 event::add(tx, self.wall_time, decision)?;

@@ -171,6 +171,9 @@ impl RowKind {
             | TableId::Event
             | TableId::Revocation
             | TableId::Issuer
+            | TableId::Target
+            | TableId::Notifications
+            | TableId::Delivery
             | TableId::AccessKey
             | TableId::UserKey
             | TableId::Invitation

@@ -109,6 +109,8 @@ pub enum Resource {
     ExpiredLocks,
     /// The bytes of trash that quotas released for the user's writes, and that are not freed yet.
     OverdrawnBytes,
+    /// The directories in which the user has set notifications.
+    NotifyingDirectories,
 }
 
 impl Key for Resource {
@@ -119,7 +121,7 @@ impl Key for Resource {
     fn read(key: &mut &[u8]) -> Option<Resource> {
         use Resource::{
             Buckets, DisplacedBytes, ExpiredLocks, InodeReservations, LargeResultBytes, Locks,
-            OverdrawnBytes, Sessions, UnreportedBytes,
+            NotifyingDirectories, OverdrawnBytes, Sessions, UnreportedBytes,
         };
         // The key stores the variant's index, so this list must follow the order of declaration.
         [
@@ -132,6 +134,7 @@ impl Key for Resource {
             Buckets,
             ExpiredLocks,
             OverdrawnBytes,
+            NotifyingDirectories,
         ]
         .get(u32::read(key)? as usize)
         .copied()

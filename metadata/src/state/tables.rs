@@ -18,6 +18,7 @@ use crate::record::{
     TrashRecord, TreeDelegations, TreeUsage, UnconfirmedBucket, UploadRecord, UserDelegations,
     UserRecord, WatchRecord,
 };
+use crate::record::{DeliveryCursor, NotificationsRecord, TargetRecord};
 use crate::repair::RecordedNeed;
 use crate::repair::scan::ScanRecord;
 use crate::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
@@ -420,6 +421,13 @@ tables! {
     183 MOVED_FILES: Table<(NameBytes, CommitNumber), MovedFiles> => MovedFiles;
     /// The watched files whose events wait until their writers are done.
     184 OPEN_WRITES: Table<InodeId, OpenWrite> => OpenWrite;
+
+    /// The targets of notifications and alerts, by name.
+    190 TARGETS: Table<String, TargetRecord> => Target;
+    /// The notifications of each directory that has any, by its path.
+    191 NOTIFICATIONS: Table<NameBytes, NotificationsRecord> => Notifications;
+    /// How far each target has received the events of each directory that notifies it.
+    192 DELIVERIES: Table<(String, NameBytes), DeliveryCursor> => Delivery;
 }
 
 /// Implements [`Record`] for types that have one version.
@@ -443,7 +451,7 @@ records! {
     PauseRecord,
     PastNumbers, PastRow, Quota, ReceiptRecord, RecoveryRecord, ReplacedSigners, RequestId,
     RequestRecord, Revoked, Rights, ScanRecord, SecretRecord, SessionRecord,
-
+    DeliveryCursor, NotificationsRecord, TargetRecord,
     SetupEntryRecord,
     SetupItem,
     SetupRecord,

@@ -13,6 +13,7 @@ mod mode;
 mod model;
 mod multipart;
 mod name;
+mod notification;
 mod policy;
 mod public_access;
 mod reference;

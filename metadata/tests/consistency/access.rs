@@ -126,6 +126,15 @@ fn check_allotments(tables: &StateTables) -> Result<u64, String> {
     for bucket in tables.objects.buckets.values() {
         count(&bucket.owner, Resource::Buckets, 1);
     }
+    let mut deliveries = BTreeSet::new();
+    for (directory, record) in &tables.notifications {
+        for user in BTreeSet::from_iter(record.0.iter().map(|(_, owner)| owner.name())) {
+            count(user, Resource::NotifyingDirectories, 1);
+        }
+        let targets = record.0.iter().map(|(notification, _)| notification.target().to_owned());
+        deliveries.extend(targets.map(|target| (target, directory.clone())));
+    }
+    compare_keys("cursor of a target", &tables.deliveries, &deliveries)?;
     for result in tables.requests.values() {
         let bytes = RESULT_OVERHEAD_BYTES + encoding::size(result) as u64;
         if bytes > SMALL_RESULT_BYTES_MAX {

@@ -162,6 +162,10 @@ pub struct StateTables {
     pub granted_by: BTreeMap<(Principal, String, InodeId), Rights>,
     /// How much of each shared resource each user holds.
     pub allotments: BTreeMap<(String, Resource), u64>,
+    /// The notifications of each directory.
+    pub notifications: BTreeMap<NameBytes, dfs_metadata::inspect::NotificationsRecord>,
+    /// The targets and directories that have a cursor.
+    pub deliveries: BTreeSet<(String, NameBytes)>,
     pub objects: ObjectTables,
     pub feeds: FeedTables,
     /// The bounds of each queue, by the number of its table.
@@ -464,6 +468,10 @@ impl StateTables {
             Some(StateRecord::Allotment(key, row)) => {
                 set_row(&mut self.allotments, key, row, exists)
             }
+            Some(StateRecord::Notifications(key, row)) => {
+                set_row(&mut self.notifications, key, row, exists)
+            }
+            Some(StateRecord::Delivery(key, _)) => set_key(&mut self.deliveries, key, exists),
             Some(StateRecord::QueueBounds(queue, bounds)) => {
                 set_row(&mut self.queues, queue, bounds, exists)
             }

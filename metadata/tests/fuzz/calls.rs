@@ -36,6 +36,7 @@ calls! {
     Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode, ReportMirror, Once<RecordMirrorCopy>,
     SurveyCoding, AssessCopies, FindLostFiles,
     PermitRead, ReadRanges, Once<SetClass>, ApplyClass, ShowClass, UnwrapKey,
+    Once<AddTarget>, Once<RemoveTarget>, TestTarget, ListTargets, Once<ChangeNotifications>, ShowNotifications,
     AssumeRole, AssumeWebIdentity, Once<SetProvider>, Once<RemoveProvider>, ListProviders, Once<BindUser>,
     Once<SetPassword>, ListConsoleProviders, FindAuthorization, SignIn, SignOut, GatewayRequests, ListGatewayRequests,
 }

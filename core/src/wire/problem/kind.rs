@@ -87,6 +87,8 @@ problem_kinds! {
     MirrorKeepsAccess      "mirror_keeps_access"       Degraded    Leader;
     MirrorFails            "mirror_fails"              Degraded    Leader;
     MirrorLate             "mirror_late"               Degraded    Leader;
+    TargetLags             "target_lags"               Degraded    Leader;
+    AuditLogFails          "audit_log_fails"           Degraded    Leader;
     CopiesUnchecked        "copies_unchecked"          Unchecked   Leader;
     StorageNodesUnchecked  "storage_nodes_unchecked"   Unchecked   Leader;
     Incomplete             "incomplete"                Notice      Leader;
@@ -112,6 +114,7 @@ problem_kinds! {
     ParityDisputed         "parity_disputed"           Notice      Leader;
     CodingHeldBack         "coding_held_back"          Notice      Leader;
     GatewayOverloaded      "gateway_overloaded"        Notice      Leader;
+    TargetMissedEvents     "target_missed_events"      Notice      Leader;
     UpgradeNotFinalized    "upgrade_not_finalized"     Notice      Leader;
     NodeOverloaded         "node_overloaded"           Notice      Alarm;
     ActorRestarts          "actor_restarts"            Notice      Alarm;

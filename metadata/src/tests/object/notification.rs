@@ -1,0 +1,277 @@
+//! Targets, notifications, and the events that they get.
+
+use super::*;
+use crate::record::DeliveryCursor;
+use crate::state::{DELIVERIES, NOTIFICATIONS};
+use crate::{Delivered, RecordDelivery, delivery_cursors, next_delivery, open_targets};
+use dfs_core::limit::{DELIVERY_PAGE_MAX, USER_NOTIFYING_DIRECTORIES_MAX};
+
+const URL: &str = "https://example.org/private";
+
+fn rule(id: &str, events: &str) -> Notification {
+    Notification {
+        id: id.into(),
+        list: NotificationList::Queue,
+        arn: Notification::arn_of("hook"),
+        events: events.split(' ').map(|events| format!("s3:{events}:*")).collect(),
+        prefix: String::new(),
+        suffix: String::new(),
+    }
+}
+
+fn everything() -> Notification {
+    rule("all", "ObjectCreated ObjectRemoved LifecycleExpiration")
+}
+
+impl Machine {
+    /// Adds the target `hook` for these users. `secret` is the signing secret of a new target.
+    fn add_target(&mut self, users: &[&str], secret: u8) -> bool {
+        let settings = TargetSettings {
+            name: "hook".into(),
+            users: users.iter().map(|user| Principal::User((*user).into())).collect(),
+            authorities: Vec::new(),
+            allows_http: false,
+            batch: 1,
+            alerts: None,
+        };
+        let address = TargetAddress { url: URL.into(), token: None };
+        let request = AddTarget { settings, address, renews_secret: false };
+        let command = query(crate::seal_target(&self.state, &request, ClientSecret(vec![secret])));
+        self.as_admin(|machine| machine.once(command.unwrap())).unwrap()
+    }
+
+    fn notify(&mut self, directory: &str, rule: Notification) -> Result<(), Refusal> {
+        let removed = Some(rule.id.clone());
+        self.once(ChangeNotifications {
+            directory: Some(name(directory)),
+            removed,
+            added: vec![rule],
+        })
+    }
+
+    /// Delivers all pages of `hook`'s only directory. Fails with the user who lacks the rights.
+    fn deliver(&mut self) -> Result<Vec<String>, String> {
+        let mut lines = Vec::new();
+        loop {
+            let (directory, cursor) = self.cursor();
+            let page = query(next_delivery(&self.state, "hook", &directory, &cursor)).unwrap()?;
+            for notice in &page.notices {
+                let event: &str = notice.event.into();
+                let ids = notice.notifications.iter().map(|rule| &rule.id);
+                lines.extend(ids.map(|id| format!("{id} {event} {}", notice.path)));
+            }
+            lines.extend(page.gap.map(|_| "gap".to_owned()));
+
+            self.record_cursor(directory, page.next);
+            if !page.more {
+                return Ok(lines);
+            }
+        }
+    }
+
+    fn cursor(&self) -> (NameBytes, DeliveryCursor) {
+        delivery_cursors(&self.state, "hook").unwrap().pop().unwrap()
+    }
+
+    fn record_cursor(&mut self, directory: NameBytes, cursor: DeliveryCursor) {
+        let delivered = Delivered::Events(vec![(directory, cursor)]);
+        let command = RecordDelivery { target: "hook".into(), delivered };
+        self.as_admin(|machine| machine.apply(command)).unwrap();
+    }
+}
+
+/// Returns a cluster in which the administrator has set a notification on `in/`.
+fn with_notification() -> Machine {
+    let mut machine = Machine::with_nodes(3);
+    machine.add_target(&["alice"], 1);
+    machine.once(AddUser { name: "alice".into(), ..AddUser::default() }).unwrap();
+    machine.share("in", "alice", "all");
+    machine.notify("in", everything()).unwrap();
+    machine
+}
+
+#[test]
+fn a_target_keeps_its_secret_and_no_row_reveals_its_address() {
+    let mut machine = Machine::checked();
+    assert!(machine.add_target(&[], 1));
+    assert!(!machine.add_target(&["alice"], 2));
+
+    let (address, secret) = open_targets(&machine.state).unwrap()[0].secrets.clone().unwrap();
+    assert_eq!((&*address.url, secret.0), (URL, vec![1]));
+    let mut values = machine.state.pairs.values();
+    assert!(!values.any(|value| value.windows(7).any(|bytes| bytes == b"private")));
+}
+
+#[test]
+fn a_user_needs_the_directory_and_the_target() {
+    let mut bucket = Bucket::new();
+    let machine = &mut bucket.machine;
+    let unknown = Err(NotificationRefusal::UnknownTarget("hook".into()).into());
+    assert_eq!(machine.notify("pics", everything()), unknown);
+    machine.add_target(&[], 1);
+    assert_eq!(machine.notify("pics", everything()), unknown);
+    assert_eq!(query(crate::list_targets(&machine.access())), Ok(Vec::new()));
+
+    machine.add_target(&["alice"], 1);
+    assert!(matches!(machine.notify("other", everything()), Err(Refusal::AccessDenied { .. })));
+    assert_eq!(machine.notify("pics/missing", everything()), Err(Refusal::NotFound));
+    machine.notify("pics", everything()).unwrap();
+
+    // Removing the bucket or the target removes the notifications.
+    let rows = |machine: &Machine| {
+        [NOTIFICATIONS.number(), DELIVERIES.number()].map(|table| machine.row_count(table))
+    };
+    assert_eq!(rows(machine), [1, 1]);
+    let mut without_target = machine.clone();
+    let remove = || RemoveTarget { name: "hook".into() };
+    assert_eq!(without_target.as_admin(|machine| machine.once(remove())), Ok(Some(1)));
+    assert_eq!(without_target.as_admin(|machine| machine.once(remove())), Ok(None));
+    machine.once(RemoveBucket { bucket: bucket.id, keeps_files: false }).unwrap();
+    assert_eq!([rows(machine), rows(&without_target)], [[0, 0]; 2]);
+}
+
+#[test]
+fn a_user_has_a_bounded_number_of_notifying_directories() {
+    let mut machine = with_notification();
+    for number in 0..=USER_NOTIFYING_DIRECTORIES_MAX {
+        let directory = format!("in/{number}");
+        machine.upload(&format!("{directory}/file"), 1);
+        let outcome = machine.as_user("alice", |machine| machine.notify(&directory, everything()));
+        assert_eq!(outcome.is_ok(), number < USER_NOTIFYING_DIRECTORIES_MAX, "{outcome:?}");
+    }
+}
+
+#[test]
+fn versions_and_delete_markers_have_their_own_events() {
+    let mut bucket = Bucket::versioned();
+    bucket.machine.add_target(&["alice"], 1);
+    bucket.machine.notify("pics", everything()).unwrap();
+
+    let version = bucket.put("a", 1);
+    bucket.delete("a", None).unwrap();
+    bucket.delete("a", version).unwrap();
+
+    let (directory, cursor) = bucket.machine.cursor();
+    let page = query(next_delivery(&bucket.machine.state, "hook", &directory, &cursor));
+    let [created, marker, deleted] = &page.unwrap().unwrap().notices[..] else { panic!() };
+    assert_eq!(
+        [created, marker, deleted].map(|notice| (notice.event, Some(notice.version) == version)),
+        [(ObjectEvent::Put, true), (ObjectEvent::Marker, false), (ObjectEvent::Delete, true)]
+    );
+    assert_eq!((created.content, &*created.bucket_owner), (Some((0, digests(1).etag)), "alice"));
+    assert!(created.position < marker.position && marker.position < deleted.position);
+}
+
+#[test]
+fn a_moved_directory_gives_the_events_of_each_file_however_late_they_are_read() {
+    let mut machine = with_notification();
+    machine.upload("out/a/b", 1);
+    machine.once(move_of("out", "in/first")).unwrap();
+    machine.once(move_of("in/first", "in/second")).unwrap();
+    machine.once(move_of("in/second/a", "gone")).unwrap();
+
+    assert_eq!(
+        machine.deliver().unwrap(),
+        [
+            "all ObjectCreated:Put in/first/a/b",
+            "all ObjectRemoved:Delete in/first/a/b",
+            "all ObjectCreated:Put in/second/a/b",
+            "all ObjectRemoved:Delete in/second/a/b",
+        ]
+    );
+}
+
+#[test]
+fn a_large_directory_and_a_long_backlog_arrive_in_pages_without_loss() {
+    let mut machine = with_notification();
+    let files = 5 * DELIVERY_PAGE_MAX;
+    for number in 0..files {
+        machine.upload(&format!("in/first/{number}"), 0);
+    }
+    machine.once(move_of("in/first", "in/second")).unwrap();
+
+    let lines = machine.deliver().unwrap();
+    assert_eq!((lines.len(), BTreeSet::from_iter(&lines).len()), (3 * files, 3 * files));
+    assert!(!lines.contains(&"gap".to_owned()));
+}
+
+#[test]
+fn exchanged_names_both_end_as_created() {
+    let mut machine = with_notification();
+    let paths = ["in/a", "in/b"];
+    paths.iter().for_each(|name| drop(machine.upload(name, 1)));
+    machine.deliver().unwrap();
+
+    machine.once(ExchangeNames { paths: paths.map(path), expected: None }).unwrap();
+    let lines = machine.deliver().unwrap();
+    for path in paths {
+        let last = lines.iter().rfind(|line| line.ends_with(path));
+        assert_eq!(last, Some(&format!("all ObjectCreated:Put {path}")));
+    }
+}
+
+#[test]
+fn the_events_of_several_owners_are_in_one_order_and_wait_for_lost_rights() {
+    let mut machine = with_notification();
+    machine.notify("in", rule("all", "ObjectCreated")).unwrap();
+    machine.as_user("alice", |machine| machine.notify("in", rule("own", "ObjectRemoved"))).unwrap();
+    machine.upload("in/a", 1);
+    machine.once(move_of("in/a", "out")).unwrap();
+    machine.upload("in/a", 1);
+
+    machine.add_target(&[], 1);
+    assert_eq!(machine.deliver(), Err("alice".to_owned()));
+    machine.add_target(&["alice"], 1);
+    let mut revoked = machine.clone();
+    revoked.revoke("in", Principal::User("alice".into())).unwrap();
+    assert_eq!(revoked.deliver(), Err("alice".to_owned()));
+
+    assert_eq!(
+        machine.deliver().unwrap(),
+        [
+            "all ObjectCreated:Put in/a",
+            "own ObjectRemoved:Delete in/a",
+            "all ObjectCreated:Put in/a"
+        ]
+    );
+}
+
+#[test]
+fn a_late_cursor_does_not_bring_back_the_events_of_a_removed_notification() {
+    let mut machine = with_notification();
+    let (directory, old_cursor) = machine.cursor();
+    machine.upload("in/a", 1);
+
+    let remove = ChangeNotifications { directory: Some(name("in")), removed: None, added: vec![] };
+    machine.once(remove).unwrap();
+    machine.notify("in", everything()).unwrap();
+    machine.record_cursor(directory, old_cursor);
+    assert_eq!(machine.deliver(), Ok(Vec::new()));
+}
+
+#[test]
+fn only_the_setting_turns_the_audit_feed_on_and_it_has_commands_without_events() {
+    let read = |machine: &Machine| {
+        let page = crate::read_audit_feed(&machine.state, FeedStart::Time(WallTime(0)), 100);
+        query(page).map(|page| Vec::from_iter(page.entries.into_iter().map(|entry| entry.event)))
+    };
+    let mut machine = with_notification();
+    machine.once(AddWatch { directory: NameBytes::default() }).unwrap();
+    assert_eq!(read(&machine), Err(FeedRefusal::NotWatched.into()));
+
+    for setting in ["audit=1", "audit=0"] {
+        machine.once(ChangeSettings { changes: vec![setting.parse().unwrap()] }).unwrap();
+        machine.notify("in", rule(setting, "ObjectCreated")).unwrap();
+    }
+    let events = read(&machine).unwrap();
+    let [FeedEvent::Gap(_), FeedEvent::Decision(..), FeedEvent::Command(command), rest @ ..] =
+        &events[..]
+    else {
+        panic!("{events:?}")
+    };
+    assert_eq!(
+        (&*command.name, command.path.as_deref()),
+        ("change_notifications", Some(&b"in/"[..]))
+    );
+    assert!(matches!(rest, [FeedEvent::Decision(..), _]), "{rest:?}");
+}

@@ -7,6 +7,7 @@ pub mod lease_watcher;
 pub mod lifecycle_actor;
 pub mod namespace;
 pub mod node_watcher;
+pub mod notifier;
 pub mod provider;
 pub mod raft_actor;
 pub mod repair_scheduler;

@@ -17,6 +17,7 @@ pub(crate) mod hard_links;
 pub(crate) mod invitation;
 pub(crate) mod joining;
 pub(crate) mod mirror;
+pub(crate) mod notification;
 pub(crate) mod references;
 pub(crate) mod rollback;
 pub mod secret_file;
@@ -69,6 +70,12 @@ impl Client {
     #[must_use]
     pub fn access_keys(&self) -> AccessKeys<'_> {
         AccessKeys(&self.context)
+    }
+
+    /// Returns the operations on targets and notifications.
+    #[must_use]
+    pub fn notifications(&self) -> notification::Notifications<'_> {
+        notification::Notifications(&self.context)
     }
 
     /// Returns the operations on identity providers.

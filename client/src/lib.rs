@@ -80,6 +80,7 @@ pub use admin::mirror::{
     MirrorJob, MirrorRunner, MirrorVerification, Mirrors, Preparation, Promotion, RoundLimits,
     RoundProgress, SourceVersions, TargetOptions,
 };
+pub use admin::notification::Notifications;
 pub use admin::references::{AppliedReplication, KeptCopies, ReferenceListing};
 pub use admin::rollback::{IncompleteRollback, Rollback, RollbackRequest};
 pub use admin::selection::Selection;

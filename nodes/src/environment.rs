@@ -2,6 +2,7 @@
 //!
 //! They are the only difference between production and simulation.
 
+use crate::audit_log::AuditFiles;
 use crate::resources;
 use crate::settings::{MetricsListen, NodeSettings, SettingsError};
 use dfs_core::format::build::Build;
@@ -42,6 +43,8 @@ pub struct Machine {
     pub metrics: Option<Arc<TcpListener>>,
     /// The address on which the node also serves metrics while `remote_metrics` is on.
     pub remote_metrics: Option<SocketAddr>,
+    /// Where a metadata node writes its audit log.
+    pub audit: AuditFiles,
 }
 
 /// Why an [`Environment`] cannot be created.
@@ -57,6 +60,14 @@ pub enum EnvironmentError {
     #[error("cannot use the data directory {}: {source}", path.display())]
     Data {
         /// The path of the data directory.
+        path: PathBuf,
+        /// The error that the operating system returned.
+        source: io::Error,
+    },
+    /// The file in the setting `audit_log` cannot be written.
+    #[error("cannot write {}: {source}", path.display())]
+    Audit {
+        /// The path of the file.
         path: PathBuf,
         /// The error that the operating system returned.
         source: io::Error,
@@ -152,6 +163,7 @@ impl Environment {
             machine: Some(Machine {
                 metrics: listen_for_metrics(settings)?,
                 remote_metrics: remote_metrics_address(settings),
+                audit: AuditFiles::of(settings)?,
             }),
         })
     }

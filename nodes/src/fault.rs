@@ -5,7 +5,7 @@
 use crate::Environment;
 use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
 use dfs_transport::world::Network;
-use dfs_transport::world::{HttpsExchange, HttpsRequest};
+use dfs_transport::world::{HttpsClient, HttpsExchange, HttpsRequest};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use rustix::io::Errno;
@@ -202,8 +202,8 @@ impl Network for Faulty<dyn Network> {
         self.real.resolve(host, port)
     }
 
-    fn https(&self, request: HttpsRequest, authorities: Vec<Vec<u8>>) -> HttpsExchange {
-        self.real.https(request, authorities)
+    fn https(&self, request: HttpsRequest, client: Arc<HttpsClient>) -> HttpsExchange {
+        self.real.https(request, client)
     }
 }
 

@@ -6,6 +6,8 @@
 //! Algorithms are in other crates. The program that calls [`start`] handles signals and reads the
 //! settings file.
 
+mod alerts;
+mod audit_log;
 mod directory_check;
 pub mod environment;
 pub mod fault;
@@ -21,7 +23,7 @@ mod resources;
 pub mod settings;
 mod tree;
 
-pub use dfs_engine::audit::AUDIT_TARGET;
+pub use audit_log::AuditFiles;
 pub use dfs_engine::directory_level;
 pub use dfs_engine::disk::buffer::DiskBuffer;
 pub use dfs_engine::disk::class::detect as detect_disk_class;

@@ -1,48 +1,36 @@
 //! The log of a node: one `tracing` event per line on standard error. Each line names the node.
 
-mod audit;
 mod repeats;
 
 pub use repeats::Repeats;
 use tracing::Level;
 
-use crate::AUDIT_TARGET;
 use crate::settings::{LogFilter, LogFormat};
-use audit::AuditLog;
 use dfs_client::failure::Failure;
 use std::fmt;
-use std::path::Path;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// Starts logging with the given level and format, and with an audit log if there is a path.
+/// Starts logging with the given level and format.
 ///
 /// Repeated lines are suppressed. The caller must run [`Repeats::report`], which logs how many
 /// there were.
 ///
 /// # Errors
-/// The audit log cannot be written, or this process has already started logging.
+/// This process has already started logging.
 pub fn start(
     node: impl fmt::Display,
     level: &LogFilter,
     format: LogFormat,
-    audit: Option<&Path>,
 ) -> Result<Repeats, Failure> {
-    let audit = audit.map(AuditLog::open).transpose()?;
-    let audit_level = if audit.is_some() { "info" } else { "off" };
-
     // Silence the `s3s` library: it logs signatures, and logs each refused request as an error.
-    let filter =
-        EnvFilter::new(format!("{},{AUDIT_TARGET}={audit_level},s3s=off", directives(level)));
-    // Audit events go only to their file, not to standard error.
-    let writer = std::io::stderr.with_filter(|event| event.target() != AUDIT_TARGET);
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
+    let filter = EnvFilter::new(format!("{},s3s=off", directives(level)));
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
 
     let repeats = Repeats::default();
     let has_priority = is_journal();
@@ -57,7 +45,6 @@ pub fn start(
             })
             .finish()
             .with(repeats.clone())
-            .with(audit)
             .try_init(),
         LogFormat::Json => subscriber
             .json()
@@ -70,7 +57,6 @@ pub fn start(
             })
             .finish()
             .with(repeats.clone())
-            .with(audit)
             .try_init(),
     };
     outcome.map_err(|error| Failure::other(format_args!("cannot log: {error}")))?;

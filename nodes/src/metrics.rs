@@ -4,6 +4,7 @@
 //! requests the metrics. Names and units follow Prometheus' conventions: base units, and `_total`
 //! for counters. There is no global registry, so several nodes can run in one process.
 
+mod delivery;
 mod quota;
 mod read_lease;
 mod scan;
@@ -48,6 +49,7 @@ impl NodeParts {
         match &self.role {
             RoleParts::Metadata(metadata) => {
                 add_raft_metrics(&mut metrics, &metadata.raft);
+                delivery::add(&mut metrics, metadata).await;
                 if metadata.raft.is_leader() {
                     let leader = metadata.leader(metadata.raft.clone().without_barriers());
                     let server = &ClusterServer::new(metadata, &leader);

@@ -124,7 +124,7 @@ pub const SETTINGS: &[Setting] = &[
     Setting { key: "log_format", roles: ALL, default: "text", bounds: "text or json",
         about: "format of the log on standard error, one event per line" },
     Setting { key: "audit_log", roles: &[Role::Metadata], default: "none", bounds: "path of a file",
-        about: "file that receives one line of JSON for each change and each refused request" },
+        about: "file for the audit log, instead of one in the data directory; also turns the log on" },
     Setting { key: "tls_certificate", roles: GATEWAYS, default: "none; the gateway serves HTTP", bounds: "path of a PEM file",
         about: "certificate chain for HTTPS; reloaded every 2 s" },
     Setting { key: "tls_key", roles: GATEWAYS, default: "none", bounds: "path of a PEM file",

@@ -4,6 +4,7 @@
 //! after a failure.
 
 use crate::parts::{NodeParts, RoleParts};
+use crate::{alerts, audit_log};
 use dfs_actors::metadata::credential_watcher::{CredentialArguments, CredentialWatcher};
 use dfs_actors::metadata::lease_watcher::{LeaseArguments, LeaseWatcher};
 use dfs_actors::metadata::lifecycle_actor::{LifecycleActor, LifecycleArguments};
@@ -12,6 +13,7 @@ use dfs_actors::metadata::namespace::{
 };
 use dfs_actors::metadata::node_watcher::inventory_turns::InventoryTurns;
 use dfs_actors::metadata::node_watcher::{self, NodeWatcher, WatcherArguments};
+use dfs_actors::metadata::notifier;
 use dfs_actors::metadata::raft_actor::{self, RaftActor, RaftArguments, RaftMessage};
 use dfs_actors::metadata::repair_scheduler::{RepairArguments, RepairScheduler};
 use dfs_actors::metadata::scan_store::ScanStore;
@@ -27,6 +29,7 @@ use dfs_actors::storage::chunk_store_actor::{self, ChunkStoreActor, ChunkStoreMe
 use dfs_actors::storage::heartbeat::{HeartbeatActor, HeartbeatArguments};
 use dfs_actors::storage::replicator::ReplicatorActor;
 use dfs_actors::storage::scrub_actor::{ScrubActor, ScrubArguments};
+use dfs_core::types::task::TaskName;
 use dfs_supervision::slot::ActorSlot;
 use dfs_supervision::supervisor::{Child, Intensity, Strategy, Tree};
 use dfs_transport::world::Scope;
@@ -66,8 +69,9 @@ pub fn of(parts: &Arc<NodeParts>) -> Tree {
 /// 8. `LifecycleActor`: expires objects in buckets; no other actor needs it;
 /// 9. `SnapshotScheduler`: takes and deletes scheduled snapshots; no other actor needs it;
 /// 10. `CredentialWatcher`: removes and pauses credentials in time; no other actor needs it;
-/// 11. `RenewalActor`, if the cluster signs certificates;
-/// 12. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
+/// 11. `AuditLog`, `Alerter` and `Notifier`: report changes; no other actor needs them;
+/// 12. `RenewalActor`, if the cluster signs certificates;
+/// 13. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
 fn metadata_actors(parts: &Arc<NodeParts>, metadata: &MetadataParts) -> Vec<Child> {
     let raft_slot = ActorSlot::<RaftMessage>::new();
     let namespace_slot = ActorSlot::<NamespaceMessage>::new();
@@ -146,9 +150,12 @@ fn metadata_actors(parts: &Arc<NodeParts>, metadata: &MetadataParts) -> Vec<Chil
             (SnapshotScheduler, ScheduleArguments { scope, raft: shared.raft })
         }),
         child("CredentialWatcher", &ActorSlot::new(), metadata, |shared, scope| {
-            let MetadataParts { raft, pausing, entropy, .. } = shared;
-            (CredentialWatcher, CredentialArguments { scope, raft, pausing, entropy })
+            let MetadataParts { raft, pausing, .. } = shared;
+            (CredentialWatcher, CredentialArguments { scope, raft, pausing })
         }),
+        task("AuditLog", TaskName::AuditLog, parts, upkeep, audit_log::run),
+        task("Alerter", TaskName::Alerts, parts, upkeep, alerts::run),
+        task("Notifier", TaskName::Notifications, parts, metadata, |_, node| notifier::run(node)),
     ]
 }
 
@@ -224,6 +231,18 @@ fn child<A: Actor, S: Clone + Send + Sync + 'static>(
     Child::new(name, slot, move |scope| make(shared.clone(), scope))
 }
 
+/// Defines an actor of a metadata node that only runs one task.
+fn task<F: Future<Output = !> + Send + 'static>(
+    name: &str,
+    task: TaskName,
+    parts: &Arc<NodeParts>,
+    metadata: &MetadataParts,
+    run: fn(Arc<NodeParts>, MetadataParts) -> F,
+) -> Child {
+    let (parts, metadata) = (parts.clone(), metadata.clone());
+    Child::task(name, task, move |_| run(parts.clone(), metadata.clone()))
+}
+
 /// Defines the actor that accepts requests, and passes them to other actors along `routes`.
 fn listener(
     parts: &Arc<NodeParts>,
@@ -243,6 +262,10 @@ fn listener(
             describe: Arc::new(move || node.describe()),
             gate: parts.gate.clone(),
             meter: parts.meter.clone(),
+            audit: match &parts.role {
+                RoleParts::Metadata(metadata) => Some(metadata.raft.audit().clone()),
+                RoleParts::Storage(..) => None,
+            },
         };
         (ListenerActor, arguments)
     })

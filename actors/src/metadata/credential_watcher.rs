@@ -21,7 +21,7 @@ use dfs_engine::raft::{RaftHandle, RaftState};
 use dfs_metadata::level_4::{self, NARROWED_PER_ENTRY_MAX, NarrowGrants};
 use dfs_metadata::{self as meta, Caller, ExpireCredentials};
 use dfs_transport::lock::Mutex;
-use dfs_transport::world::{Entropy, OwnedTask, Scope};
+use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -53,8 +53,6 @@ pub struct CredentialArguments {
     pub raft: RaftHandle,
     /// Receives the users who pause soon.
     pub pausing: PausingUsers,
-    /// The source of request ids.
-    pub entropy: Entropy,
 }
 
 /// The term and the providers for which the memberships were last checked.
@@ -176,8 +174,7 @@ impl CredentialArguments {
         let current = CheckedMaps { leadership: self.raft.leadership_id(), providers };
         if checked.as_ref() != Some(&current) {
             let change = None;
-            provider::end_unmapped_memberships(&self.raft, &self.entropy, &Caller::Cluster, change)
-                .await?;
+            provider::end_unmapped_memberships(&self.raft, &Caller::Cluster, change).await?;
             *checked = Some(current);
         }
         Ok(())

@@ -25,6 +25,7 @@ mod forward;
 mod identity;
 mod leader;
 mod mirror;
+mod notification;
 mod parts;
 mod survey;
 
@@ -49,7 +50,6 @@ use dfs_core::wire::metadata::{
     ShowSpace, ShowTime, StartLeases, SurveyCoding, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
-use dfs_engine::audit;
 use dfs_engine::raft::{RaftHandle, RequestContext};
 use dfs_metadata::MountOrigin;
 use dfs_supervision::slot::ActorSlot;
@@ -244,7 +244,7 @@ impl<'r> NamespaceServer<'r> {
         let raft = &self.leader.raft;
         let client = &caller;
         // For the audit log, look up the user who owns the request's access key.
-        if audit::is_enabled() {
+        if raft.audit().is_enabled() {
             inbound.key_user =
                 inbound.exchange.keep_alive_while(Box::pin(raft.key_user(client))).await;
         }
@@ -278,7 +278,7 @@ impl<'r> NamespaceServer<'r> {
 
         let (key_check, s3_user) = match inbound.exchange.keep_alive_while(admission).await {
             Ok(result) => result,
-            Err(refusal) => return refuse(inbound, refusal).await,
+            Err(refusal) => return self.refuse(inbound, refusal).await,
         };
         self.node.pausing.note_request(s3_user.as_deref().unwrap_or(caller.name()));
         let client = &match key_check {
@@ -292,8 +292,8 @@ impl<'r> NamespaceServer<'r> {
         let acquisition = timeout_at(inbound.deadline, acquisition);
         match inbound.exchange.keep_alive_while(acquisition).await {
             Ok(Ok(user_permits)) => permits.add(user_permits),
-            Ok(Err(refusal)) => return refuse(inbound, refusal).await,
-            Err(_) => return refuse(inbound, Refusal::DeadlineExceeded).await,
+            Ok(Err(refusal)) => return self.refuse(inbound, refusal).await,
+            Err(_) => return self.refuse(inbound, Refusal::DeadlineExceeded).await,
         }
 
         // `seen` is when a gateway last saw the S3 client that requested this change. Refuse the
@@ -321,19 +321,16 @@ impl<'r> NamespaceServer<'r> {
             // Ignore a failed send. A disconnected client retries if it still needs the reply.
             Ok(reply) => drop(inbound.exchange.reply_encoded(Ok(reply)).await),
             // This request could not wait for its recall. Every client retries after an overload.
-            Err(Refusal::Delegated(_)) => refuse(inbound, Refusal::Overloaded).await,
-            Err(refusal) => refuse(inbound, refusal).await,
+            Err(Refusal::Delegated(_)) => self.refuse(inbound, Refusal::Overloaded).await,
+            Err(refusal) => self.refuse(inbound, refusal).await,
         }
     }
-}
 
-/// Records a refusal in the audit log, and sends it to the client.
-async fn refuse(inbound: InboundRequest, refusal: Refusal) {
-    audit::record_refusal(
-        &caller_of(&inbound),
-        inbound.key_user.as_deref(),
-        NAMESPACE.name(inbound.method),
-        &refusal,
-    );
-    drop(inbound.exchange.refuse(refusal).await);
+    /// Records a refusal in the audit log, and sends it to the client.
+    async fn refuse(&self, inbound: InboundRequest, refusal: Refusal) {
+        let request = NAMESPACE.name(inbound.method);
+        let key_user = inbound.key_user.as_deref();
+        self.node.raft.audit().add(&caller_of(&inbound), key_user, request, Some(&refusal));
+        drop(inbound.exchange.refuse(refusal).await);
+    }
 }

@@ -38,13 +38,12 @@ use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::placement::class::DiskClass;
 use dfs_core::placement::location::Domains;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::types::id::{Incarnation, NodeId, NodeName, OperationId, RequestId};
+use dfs_core::types::id::{Incarnation, NodeId, NodeName};
 use dfs_core::types::task::TaskName;
-use dfs_core::types::time::FileTime;
 use dfs_core::types::traffic::{TrafficSample, TrafficTracker};
 use dfs_core::types::unit;
 use dfs_core::wire::membership::SlowPeer;
-use dfs_core::wire::metadata::{Decision, Health, NodeMode, RequestKey, SetNodeMode};
+use dfs_core::wire::metadata::{Decision, Health, NodeMode, SetNodeMode};
 use dfs_core::wire::request::MEMBERSHIP;
 use dfs_engine::raft::RaftHandle;
 use dfs_metadata::repair::disk_errors::{DiskErrors, FailingDisk};
@@ -465,7 +464,7 @@ impl Actor for NodeWatcher {
 /// Starts draining a node because of its disk errors, unless coded data needs the node.
 async fn drain(arguments: WatcherArguments, disk: FailingDisk) {
     let FailingDisk { node, errors, do_stripes_fit } = disk;
-    let WatcherArguments { raft, events, entropy, .. } = arguments;
+    let WatcherArguments { raft, events, .. } = arguments;
 
     // Stripes remain for a while after erasure coding is turned off.
     let counters = raft.read_local(|view| meta::counters(view)).await;
@@ -474,18 +473,7 @@ async fn drain(arguments: WatcherArguments, disk: FailingDisk) {
         return;
     }
 
-    // `time` and `operation` are placeholders: only commands that change or remove files use them.
-    let time = FileTime::default();
-    let operation = OperationId(0);
-    let key = RequestKey {
-        id: RequestId(entropy.wide_number()),
-        first_tried: raft.cluster_time(),
-        time,
-        operation,
-        session: None,
-        program: None,
-    };
-
+    let key = raft.new_request_key();
     if raft.write(key.of(SetNodeMode { node, mode: NodeMode::Draining })).await.is_ok() {
         tracing::warn!(
             "{} is draining: its disk had {errors} errors within a day",

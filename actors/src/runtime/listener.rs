@@ -31,7 +31,7 @@ use dfs_core::wire::metadata::{
 };
 use dfs_core::wire::request::{NAMESPACE, NODE};
 use dfs_core::wire::{Request, RequestTable, Service};
-use dfs_engine::audit;
+use dfs_engine::audit::AuditQueue;
 use dfs_metadata::Caller;
 use dfs_supervision::slot::ActorSlot;
 use dfs_transport::endpoint::{Dispatch, Endpoint, HolderEnvelope, InboundRequest};
@@ -232,6 +232,7 @@ struct Router {
     routes: Vec<Route>,
     meter: Meter,
     gate: Gate,
+    audit: Option<Arc<AuditQueue>>,
     /// The number of requests so far. Each request gets the next number, which appears in log
     /// lines.
     requests: AtomicU64,
@@ -432,13 +433,11 @@ impl Dispatch for Router {
             }
             Err(Rejection { refusal, reason }) => {
                 self.meter.reject(inbound.service, reason);
-                if inbound.service == NAMESPACE.service {
-                    audit::record_refusal(
-                        &caller_of(&inbound),
-                        None,
-                        NAMESPACE.name(inbound.method),
-                        &refusal,
-                    );
+                if let Some(audit) = &self.audit
+                    && inbound.service == NAMESPACE.service
+                {
+                    let request = NAMESPACE.name(inbound.method);
+                    audit.add(&caller_of(&inbound), None, request, Some(&refusal));
                 }
 
                 tracing::debug!(
@@ -475,6 +474,8 @@ pub struct ListenerArguments {
     pub meter: Meter,
     /// Refuses new requests once the node is stopping.
     pub gate: Gate,
+    /// Receives the refused requests, on a metadata node.
+    pub audit: Option<Arc<AuditQueue>>,
 }
 
 /// The state of a running [`ListenerActor`].
@@ -495,7 +496,7 @@ impl Actor for ListenerActor {
         _: ActorRef<ListenerMessage>,
         arguments: ListenerArguments,
     ) -> Result<ListenerState, ActorProcessingErr> {
-        let ListenerArguments { scope, endpoint, slot, mut routes, describe, meter, gate } =
+        let ListenerArguments { scope, endpoint, slot, mut routes, describe, meter, gate, audit } =
             arguments;
         routes.push(Route::new(NODE, "ListenerActor", DESCRIPTIONS_MAX, &slot, ListenerMessage));
         for route in &routes {
@@ -508,8 +509,14 @@ impl Actor for ListenerActor {
             }
         }
 
-        let router =
-            Router { scope: scope.clone(), routes, meter, gate, requests: AtomicU64::new(0) };
+        let router = Router {
+            scope: scope.clone(),
+            routes,
+            meter,
+            gate,
+            audit,
+            requests: AtomicU64::new(0),
+        };
         let serving = endpoint.serve(Arc::new(router));
         let accepting = scope.spawn_permanent(TaskName::Listener, async {
             serving.await;

@@ -387,6 +387,9 @@ impl ClientError {
                 ErrorKind::NotFound
             }
             ClientError::Refused(Refusal::Feed(FeedRefusal::NotWatched)) => ErrorKind::NotFound,
+            ClientError::Refused(Refusal::Notification(
+                dfs_core::model::NotificationRefusal::UnknownTarget(_),
+            )) => ErrorKind::NotFound,
             ClientError::Refused(Refusal::Bucket(refusal)) => ErrorKind::of_bucket(refusal),
             ClientError::Refused(refusal) if refusal.is_retryable() => ErrorKind::Unavailable,
             ClientError::NoSeeds
@@ -615,6 +618,7 @@ fn describe_refusal(refusal: &Refusal) -> String {
         | Refusal::Bucket(_)
         | Refusal::SignOn(_)
         | Refusal::Feed(_)
+        | Refusal::Notification(_)
         | Refusal::UserPaused { .. }
         | Refusal::DisksFull { .. }
         | Refusal::DisksFullWithSnapshots { .. }

@@ -25,16 +25,17 @@ use super::state::{LogProgress, RaftState};
 use super::waiting::{AwaitedHolders, RequestContext, WaitPolicy};
 use super::writer::LogWriter;
 use super::{MetadataSpace, RaftFailure, StateView, backup};
+use crate::audit::AuditQueue;
 use dfs_core::health::Majority;
-use dfs_core::model::ScanStatus;
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::TokenSecret;
+use dfs_core::model::{RequestKey, ScanStatus};
 use dfs_core::settings::ClusterSettings;
-use dfs_core::types::id::{ClusterId, NodeId, NodeName};
+use dfs_core::types::id::{ClusterId, NodeId, NodeName, OperationId, RequestId};
 use dfs_core::types::name::NameBytes;
 use dfs_core::types::position::{LeaderTime, LeadershipId, LogPosition};
-use dfs_core::types::time::{ClusterTime, WallTime};
+use dfs_core::types::time::{ClusterTime, FileTime, WallTime};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
     BackupPage, BackupPosition, Leadership, MemberFault, MetadataNodeInfo,
@@ -192,6 +193,31 @@ impl RaftHandle {
         // `C::outcome` extracts this command's own outcome type. Any other type is a bug.
         self.write_proposal(caller, command.into())
             .map(|outcome| C::outcome(outcome?).ok_or(Refusal::Internal))
+    }
+
+    /// Returns true if the cluster's settings turn the audit log on.
+    #[must_use]
+    pub fn is_audited(&self) -> bool {
+        self.writer.is_audited()
+    }
+
+    /// Returns the queue of this node's audit log.
+    #[must_use]
+    pub fn audit(&self) -> &Arc<AuditQueue> {
+        &self.writer.audit
+    }
+
+    /// Returns the key for a request that this node makes itself, and that changes no file.
+    #[must_use]
+    pub fn new_request_key(&self) -> RequestKey {
+        RequestKey {
+            id: RequestId(self.local.entropy.wide_number()),
+            first_tried: self.cluster_time(),
+            time: FileTime::default(),
+            operation: OperationId(0),
+            session: None,
+            program: None,
+        }
     }
 
     /// Returns the user whose access key signed a request, for the audit log.

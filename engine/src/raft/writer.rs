@@ -4,13 +4,14 @@ use super::local_member::LocalMember;
 use super::pending_write::{PendingWrite, PendingWrites, QueuedWrite, propose};
 use super::state::RaftState;
 use super::types::{Applied, TypeConfig};
-use crate::audit::{self, AuditedChange};
+use crate::audit::{AuditQueue, AuditedChange};
 use crate::batcher::{BatchWaits, Batcher};
 use dfs_core::advice;
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::STATE_TIME_BEHIND_MAX_MS;
 use dfs_core::model::Signer;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{MountId, NodeName};
 use dfs_core::types::position::LogPosition;
 use dfs_core::types::time::WallTime;
@@ -44,12 +45,14 @@ pub(super) struct LogWriter {
     local: Arc<LocalMember>,
     writes: PendingWrites,
     proposals: Batcher<QueuedWrite>,
+    pub(super) audit: Arc<AuditQueue>,
 }
 
 impl LogWriter {
     pub(super) fn new(local: Arc<LocalMember>) -> LogWriter {
         let proposals = Batcher::new(&local.network.scope, PROPOSAL_WAITS);
-        LogWriter { local, writes: PendingWrites::default(), proposals }
+        let audit = Arc::new(AuditQueue::new(local.network.clocks.own.clone()));
+        LogWriter { local, writes: PendingWrites::default(), proposals, audit }
     }
 
     /// Writes a command to the replicated log, and returns its outcome once it is applied here.
@@ -115,8 +118,8 @@ impl LogWriter {
         command: Proposal,
     ) -> Result<Applied, Refusal> {
         // The audit log needs the user whose access key signed the request.
-        let key_user =
-            if audit::is_enabled() { Box::pin(self.key_user(&caller)).await } else { None };
+        let is_queued = self.audit.is_enabled() && !self.is_audited();
+        let key_user = if is_queued { Box::pin(self.key_user(&caller)).await } else { None };
 
         self.catch_up().await?;
         self.append(self.new_entry(caller, mount, command)?, key_user).await
@@ -161,12 +164,17 @@ impl LogWriter {
             // The entry stays in the log's queue until its result is known, even if the caller
             // stops waiting.
             let raft = self.local.raft();
-            let audited = AuditedChange::of(&entry, key_user);
+            let audited = AuditedChange::of(&self.audit, &entry, key_user, self.is_audited());
             self.proposals
                 .add(QueuedWrite { entry, audited, sender }, |writes| propose(raft, writes));
         }
 
         self.result_of(write).await
+    }
+
+    /// Returns true if the metadata records the changes for the audit log.
+    pub(super) fn is_audited(&self) -> bool {
+        self.local.states.borrow().settings.as_ref().is_some_and(ClusterSettings::is_audited)
     }
 
     /// Returns the user whose access key signed a request, for the audit log.

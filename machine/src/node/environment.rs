@@ -46,7 +46,9 @@ pub async fn with_node<T>(
 fn environment_failure(error: EnvironmentError) -> Failure {
     let kind = match &error {
         EnvironmentError::Settings(_) => FailureKind::Usage,
-        EnvironmentError::Identity(_) | EnvironmentError::Data { .. } => FailureKind::LocalFile,
+        EnvironmentError::Identity(_)
+        | EnvironmentError::Data { .. }
+        | EnvironmentError::Audit { .. } => FailureKind::LocalFile,
         EnvironmentError::Metrics { .. } => FailureKind::Other,
     };
     Failure::new(kind, error)

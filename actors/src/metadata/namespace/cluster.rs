@@ -16,6 +16,7 @@ use super::survey::StorageSurvey;
 use super::{LeaderHandle, MetadataParts};
 use crate::metadata::credential_watcher::PausingUsers;
 use crate::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
+use crate::metadata::notifier::Deliveries;
 use crate::metadata::repair_scheduler::RepairHandle;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::endpoint::Endpoint;
@@ -48,6 +49,7 @@ pub struct ClusterServer<'r> {
     backups: &'r BackupNodes,
     entropy: &'r Entropy,
     pausing: &'r PausingUsers,
+    deliveries: &'r Deliveries,
     memory: &'r ClusterMemory,
 }
 
@@ -67,6 +69,7 @@ impl<'r> ClusterServer<'r> {
             backups: &node.backups,
             entropy: &node.entropy,
             pausing: &node.pausing,
+            deliveries: &node.deliveries,
             memory: &node.memory.cluster,
         }
     }

@@ -1,6 +1,7 @@
 //! Maps each request to its handler. A missing handler is a compile error.
 
 use super::identity::Sender;
+use super::notification::NotificationServer;
 use super::{NamespaceServer, PendingReply};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::Request;
@@ -68,6 +69,7 @@ impl NamespaceServer<'_> {
         let deadline = inbound.deadline;
         let level = inbound.build.levels.newest;
         let sender = Sender { role: inbound.peer.role, key: inbound.key };
+        let notifications = NotificationServer { node, leader };
 
         dispatch! { inbound as request:
             // Files and directories.
@@ -298,6 +300,14 @@ impl NamespaceServer<'_> {
             Once<RemoveProvider> => identity.remove_provider(request, client),
             ListProviders => leader.read(client, meta::list_providers),
             Once<BindUser> => raft.write_for(client, request),
+
+            // Targets and notifications.
+            Once<AddTarget> => notifications.add_target(request, client),
+            Once<RemoveTarget> => raft.write_for(client, request).inspect_ok(|_| node.deliveries.edits.send_replace(())),
+            TestTarget => notifications.test_target(request, client),
+            ListTargets => notifications.list_targets(client),
+            Once<ChangeNotifications> => notifications.change(request, client),
+            ShowNotifications => leader.read(client, move |access| meta::show_notifications(access, &request)),
 
             // The console.
             Once<SetPassword> => raft.write_for(client, request),

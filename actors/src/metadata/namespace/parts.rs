@@ -9,6 +9,7 @@ use crate::metadata::credential_watcher::PausingUsers;
 use crate::metadata::event_log::EventLog;
 use crate::metadata::key_gate::PublicKeyGate;
 use crate::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
+use crate::metadata::notifier::Deliveries;
 use crate::metadata::repair_scheduler::RepairHandle;
 use crate::metadata::revocation_follower::RevocationFollower;
 use crate::metadata::session_watcher::SessionHandle;
@@ -53,6 +54,8 @@ pub struct MetadataParts {
     pub pausing: PausingUsers,
     /// Records decisions for operators.
     pub events: EventLog,
+    /// Tracks how the deliveries to targets are going.
+    pub deliveries: Deliveries,
     pub(super) memory: Arc<ServerMemory>,
 }
 
@@ -73,6 +76,7 @@ impl MetadataParts {
             entropy: world.entropy.clone(),
             pausing: PausingUsers::default(),
             events: EventLog::new(world.wall_clock.clone()),
+            deliveries: Deliveries::default(),
             memory: Arc::default(),
         }
     }

@@ -568,6 +568,31 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                     .with_command(mirror_command("prepare", status)),
             )
         }
+        Reported::TargetLags(name, progress) => {
+            let behind = format!("the target {name} is {} behind", span(progress.lag));
+            match &progress.fault {
+                Some(fault) => (
+                    format!("{behind}: {fault}"),
+                    advise(advice!(
+                        "fix its receiver, or change it with {}; see its state",
+                        "notify add"
+                    ))
+                    .run("notify list"),
+                ),
+                None => (
+                    format!("{behind}: it accepts events more slowly than they arrive"),
+                    advise(advice!("speed up its receiver, or raise {}", "notify add --batch")),
+                ),
+            }
+        }
+        Reported::TargetMissedEvents(name) => (
+            format!("the target {name} has missed events in the last day, and was told so"),
+            advise("let its receiver list the directories again; list them").run("notify list"),
+        ),
+        Reported::AuditLogFails(node) => (
+            format!("{} cannot write its audit log", NodeName::metadata(*node)),
+            advise("the node's log says why; it catches up by itself afterwards"),
+        ),
         Reported::MirrorFaulty(root, fault) => {
             let status = summary.mirrors.iter().find(|mirror| mirror.place.root == *root);
             mirror_fault(status, *fault)

@@ -16,6 +16,7 @@ use dfs_core::{health, placement};
 use dfs_engine::raft::StateView;
 use dfs_metadata::{self as meta, NodeRecord, StateError};
 use dfs_transport::lock::Mutex;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -23,6 +24,8 @@ use tokio::time::{Instant, timeout};
 const QUOTA_COUNT_KEPT: Duration = Duration::from_secs(10);
 /// Timeout for a quota scan. After a timeout, the result covers only the quotas read so far.
 const QUOTA_COUNT_WITHIN: Duration = Duration::from_millis(300);
+/// How long the missed events of a target are a problem.
+const GAP_SHOWN: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The results of the last scans for problems, and when each finished.
 #[derive(Default)]
@@ -128,6 +131,30 @@ impl ClusterServer<'_> {
         problems.extend(self.key_problems(nodes, is_recovered).await?);
         problems.extend(self.expiry_problems().await?);
         problems.extend(self.bucket_problem().await?);
+        problems
+            .extend(self.delivery_problems(Duration::from_millis(settings.dead_after_ms)).await?);
+        Ok(problems)
+    }
+
+    /// Reports the targets that are more than `lag_max` behind or have missed events, and this
+    /// node's audit log if it fails.
+    async fn delivery_problems(&self, lag_max: Duration) -> Result<Vec<Problem>, Refusal> {
+        let now = self.leader.now();
+        let mut problems = Vec::new();
+        for target in self.raft.look_up_local(meta::targets).await? {
+            let name = target.settings.name;
+            if target.last_gap.is_some_and(|time| now.since(time) < GAP_SHOWN) {
+                problems.push(Problem::TargetMissedEvents(name.clone()));
+            }
+            let progress = self.deliveries.progress(&name, now);
+            if progress.lag > lag_max {
+                problems.push(Problem::TargetLags(name, progress));
+            }
+        }
+
+        if self.raft.audit().is_failing.load(Ordering::Relaxed) {
+            problems.extend(self.raft.state().leader.map(|own| Problem::AuditLogFails(own.node)));
+        }
         Ok(problems)
     }
 

@@ -8,7 +8,6 @@ use dfs_core::wire::metadata::{
     Once,
 };
 use dfs_core::wire::request::NAMESPACE;
-use dfs_engine::audit;
 use dfs_metadata::{self as meta, Caller};
 
 impl IdentityServer<'_> {
@@ -42,7 +41,7 @@ impl IdentityServer<'_> {
     pub(crate) async fn export_secret(&self, client: &Caller) -> Result<KeySecret, Refusal> {
         let secret = self.leader.look_up(client, meta::export_key_secret).await?;
         self.leader.record_event(Decision::KeySecretExported { by: client.to_string() }).await?;
-        audit::record_done(client, None, NAMESPACE.name(ExportKeySecret::METHOD));
+        self.raft.audit().add(client, None, NAMESPACE.name(ExportKeySecret::METHOD), None);
         Ok(secret)
     }
 }

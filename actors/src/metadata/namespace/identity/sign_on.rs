@@ -8,7 +8,6 @@ use dfs_core::wire::metadata::{
     ClientSecret, FindAuthorization, KeyParent, Once, RemoveProvider, SetProvider, SignIn,
     SignInProof, SignOnRefusal, Signer,
 };
-use dfs_engine::audit;
 use dfs_metadata::{
     self as meta, Caller, CloseConsoleSession, MetadataError, OpenConsoleSession, ProviderChange,
     ProviderRecord, RecordSignIn, SessionBasis,
@@ -69,10 +68,8 @@ impl IdentityServer<'_> {
         let key = issue.await?;
 
         // The audit log is the only record of a temporary key.
-        if audit::is_enabled() {
-            let request = format!("issue the temporary key {} for {}", key.info.id, key.info.user);
-            audit::record_done(client, Some(&key.info.user), &request);
-        }
+        let request = format!("issue the temporary key {} for {}", key.info.id, key.info.user);
+        self.raft.audit().add(client, Some(&key.info.user), &request, None);
         Ok(key)
     }
 
@@ -117,7 +114,7 @@ impl IdentityServer<'_> {
         write: impl Future<Output = Result<T, Refusal>>,
     ) -> Result<T, Refusal> {
         let _changing = self.memory.providers.changing.write().await;
-        provider::end_unmapped_memberships(self.raft, self.entropy, client, Some(change)).await?;
+        provider::end_unmapped_memberships(self.raft, client, Some(change)).await?;
         write.await
     }
 

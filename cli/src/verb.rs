@@ -18,8 +18,8 @@ use crate::command::machine_options::MachineArgs;
 use crate::verb::lab::{cluster, sim};
 use access::{grant, groups, sign_on, users, whoami};
 use admin::{
-    abandon, dashboard, df, erasure, events, fsck, locks, meta, mirror, nodes, rebalance, scans,
-    settings, status, top, upgrade, why,
+    abandon, dashboard, df, erasure, events, fsck, locks, meta, mirror, nodes, notify, rebalance,
+    scans, settings, status, top, upgrade, why,
 };
 use clap::Subcommand;
 use dfs_client::failure::Failure;
@@ -124,6 +124,8 @@ pub enum Verb {
     Why(why::WhyArgs),
     /// List cluster events and their causes
     Events(events::EventsArgs),
+    /// Send changes of files, and alerts, to webhooks
+    Notify(notify::NotifyArgs),
     /// List the locks held by mounts, or end a session
     Locks(locks::LocksArgs),
     /// Show the progress of scrubbing and other scans
@@ -247,6 +249,7 @@ impl Verb {
             Verb::Nodes(arguments) => arguments.run(),
             Verb::Why(arguments) => arguments.run(),
             Verb::Events(arguments) => arguments.run(),
+            Verb::Notify(arguments) => arguments.run(),
             Verb::Locks(arguments) => arguments.run(),
             Verb::Scans(arguments) => arguments.run(),
             Verb::Top(arguments) => arguments.run(),

@@ -215,6 +215,9 @@ fn sections() -> Vec<Section> {
         Section::new("sign-on list").prints::<crate::verb::access::sign_on::ProviderReport>(
             "The output contains one line per provider.",
         ),
+        Section::new("notify add")
+            .prints::<crate::verb::admin::notify::AddedTargetReport>(ONE_OBJECT),
+        Section::new("notify list").prints::<crate::verb::admin::notify::NotifyReport>(ONE_OBJECT),
         Section::new("grants").prints::<GrantReport>(
             "The output contains one line per grant, starting at the root directory.",
         ),

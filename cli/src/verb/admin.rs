@@ -10,6 +10,7 @@ pub mod locks;
 pub mod meta;
 pub mod mirror;
 pub mod nodes;
+pub mod notify;
 pub mod rebalance;
 pub mod scans;
 pub mod settings;

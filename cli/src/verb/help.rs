@@ -29,7 +29,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
     ),
     (
         "Monitor the cluster",
-        &["status", "dashboard", "df", "top", "nodes", "events", "why", "locks", "scans"],
+        &["status", "dashboard", "df", "top", "nodes", "events", "notify", "why", "locks", "scans"],
     ),
     (
         "Maintain the cluster",

@@ -110,6 +110,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         // A bucket that has snapshots counts as not empty.
         Refusal::Snapshot(SnapshotRefusal::IsRoot) => s3_error!(BucketNotEmpty, "{refusal}"),
         Refusal::SignOn(refusal) => of_sign_on(refusal),
+        Refusal::Notification(_) => s3_error!(InvalidArgument, "{}", explain_refusal(&refusal)),
         Refusal::UserDisabled { .. }
         | Refusal::UserPaused { .. }
         | Refusal::Snapshot(_)

@@ -21,6 +21,7 @@ mod lifecycle;
 mod listing;
 mod lock;
 mod multipart;
+mod notification;
 mod policy;
 mod property;
 mod public_access;
@@ -77,8 +78,6 @@ serve! {
         get_bucket_accelerate_configuration(GetBucketAccelerateConfigurationInput)
             -> GetBucketAccelerateConfigurationOutput;
         get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput;
-        get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
-            -> GetBucketNotificationConfigurationOutput;
         get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput;
         get_bucket_request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput;
         get_bucket_website(GetBucketWebsiteInput) -> GetBucketWebsiteOutput;
@@ -166,6 +165,12 @@ serve! {
         create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput;
         list_parts(ListPartsInput) -> ListPartsOutput;
         upload_part(UploadPartInput) -> UploadPartOutput;
+    }
+    notification {
+        get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
+            -> GetBucketNotificationConfigurationOutput;
+        put_bucket_notification_configuration(PutBucketNotificationConfigurationInput, notification_configuration: NotificationConfiguration)
+            -> PutBucketNotificationConfigurationOutput;
     }
     policy {
         delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput;

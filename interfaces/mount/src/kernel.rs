@@ -33,6 +33,8 @@ use tokio::sync::Semaphore;
 use unhandled_replies::UnhandledReplies;
 use unverified_files::UnverifiedFiles;
 
+/// The `tracing` target of the events that record each opened file.
+pub const OPENS_TARGET: &str = "dfs_opens";
 /// Far fewer than the background requests that the kernel may have in flight.
 const CACHE_UPDATES_MAX: usize = 64;
 
@@ -146,6 +148,19 @@ impl Kernel {
         // use the thread id, because a lookup on each `open` is too slow. The two are equal in
         // single-threaded programs, such as the shells that pass on locks.
         file.opener = if caller.process == 0 { caller.thread } else { caller.process };
+
+        // The name keeps the line from being suppressed as a repetition.
+        tracing::info!(
+            name: "open",
+            target: OPENS_TARGET,
+            mount = ?self.context.settings.label,
+            path = ?file.inode.describe(),
+            file = file.inode.cluster_id().0,
+            uid = caller.user,
+            thread = caller.thread,
+            writes = file.is_writer,
+            "open"
+        );
 
         if file.can_use_pages() {
             self.mark_unverified(file.inode.id);

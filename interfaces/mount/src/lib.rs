@@ -61,6 +61,7 @@ pub use interface::{
     AttributeRequest, Attributes, Caller, CloseKind, Entry, FileClose, FileKind, HandleNumber,
     InodeNumber, KernelCache, LockRequest, NewTime, Opened, ProcessTree, SpaceUse, WriteOrigin,
 };
+pub use kernel::OPENS_TARGET;
 pub use limit::{BLOCK_CACHE_BYTES, BUFFER_BYTES, CACHE_TIME, INODE_CACHE_BYTES};
 pub use rustix::io::Errno;
 pub use settings::{MountSettings, NumberWidth};

@@ -262,7 +262,7 @@ impl AddArgs {
 }
 
 /// Reads the certificates in a PEM file. It ignores private keys, which must not reach the cluster.
-fn read_authorities(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
+pub fn read_authorities(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     let invalid = |cause: &dyn std::fmt::Display| {
         Failure::usage(format_args!("cannot use {}: {cause}", path.display()))
     };

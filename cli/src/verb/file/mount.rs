@@ -132,6 +132,9 @@ pub struct MountArgs {
     /// Log file for a background mount [default: ~/.local/state/dfs/mount.log]
     #[arg(long, value_name = "FILE", requires = "detach")]
     log: Option<PathBuf>,
+    /// Log each file that a program opens, with its user
+    #[arg(long)]
+    log_opens: bool,
     #[command(flatten)]
     cluster: ClusterChoice,
     #[command(flatten)]
@@ -230,8 +233,9 @@ impl MountArgs {
             Rlimit { current: limit.maximum, ..limit },
         );
 
+        let opens = if self.log_opens { "info" } else { "off" };
         let log = tracing_subscriber::fmt()
-            .with_env_filter(LOG_FILTER)
+            .with_env_filter(format!("{LOG_FILTER},{}={opens}", dfs_mount::OPENS_TARGET))
             .with_ansi(false)
             .with_writer(io::stderr);
         let _ = log.finish().with(Repeats::default()).try_init();

@@ -69,7 +69,6 @@ impl ServeArgs {
             dfs_machine::node::end_with(parent)?;
         }
 
-        let audit_log = None;
         if let Some(root) = self.mirror {
             // Set the process name. The service starts it as `/proc/self/exe`, so `ps` would show
             // `exe`.
@@ -81,7 +80,6 @@ impl ServeArgs {
                     format!("mirror-{root}"),
                     &LogFilter::default(),
                     LogFormat::Text,
-                    audit_log,
                 )?;
                 let _reporting = report_repeats(&world.scope, repeated_log_lines);
                 let mut interrupt = Interrupt::listen()?;
@@ -94,7 +92,7 @@ impl ServeArgs {
 
         runtime::run(async |world| {
             let repeated_log_lines =
-                logging::start("service", &LogFilter::default(), LogFormat::Text, audit_log)?;
+                logging::start("service", &LogFilter::default(), LogFormat::Text)?;
             let _reporting = report_repeats(&world.scope, repeated_log_lines);
             let mut interrupt = Interrupt::listen()?;
             serve(&world, &directory, file, Arc::default(), async || interrupt.received().await)

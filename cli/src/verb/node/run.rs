@@ -82,12 +82,8 @@ impl NodeArgs {
         if self.role == Role::Metadata {
             runtime::avoid_huge_pages();
         }
-        let repeated_log_lines = logging::start(
-            settings.name(),
-            &settings.log_level,
-            settings.log_format,
-            settings.audit_log.as_deref(),
-        )?;
+        let repeated_log_lines =
+            logging::start(settings.name(), &settings.log_level, settings.log_format)?;
 
         let disk = machine.map(|machine| ServiceDisk::new(machine, &settings)).transpose()?;
         let threads =
@@ -178,9 +174,8 @@ impl NodeArgs {
             daemon::end_with(parent)?;
         }
         let lock = machine.map(|machine| machine.node_lock(settings.name()));
-        let audit_log = None;
         let repeated_log_lines =
-            logging::start(settings.name(), &settings.log_level, settings.log_format, audit_log)?;
+            logging::start(settings.name(), &settings.log_level, settings.log_format)?;
 
         runtime::run(async |world| {
             let _reporting = report_repeats(&world.scope, repeated_log_lines);

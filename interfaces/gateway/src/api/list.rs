@@ -150,6 +150,11 @@ const LIFECYCLE_XML: &Element = &element!(LifecycleConfiguration [
     ]
 ]);
 const LOCKING_XML: &Element = &element!(ObjectLockConfiguration [ObjectLockEnabled Rule [DefaultRetention [Days Mode Years]]]);
+const NOTIFICATION_XML: &Element = &element!(NotificationConfiguration [
+    CloudFunctionConfiguration [CloudFunction Event Filter [S3Key [FilterRule [Name Value]]] Id]
+    QueueConfiguration [Event Filter [S3Key [FilterRule [Name Value]]] Id Queue]
+    TopicConfiguration [Event Filter [S3Key [FilterRule [Name Value]]] Id Topic]
+]);
 const OWNERSHIP_XML: &Element = &element!(OwnershipControls[Rule[ObjectOwnership]]);
 const PUBLIC_ACCESS_XML: &Element = &element!(PublicAccessBlockConfiguration [
     BlockPublicAcls BlockPublicPolicy IgnorePublicAcls RestrictPublicBuckets
@@ -225,6 +230,10 @@ pub(super) const OPERATIONS: &[Operation] = &[
     changes("PutBucketLifecycleConfiguration", &["lifecycle"], &[
         CHECKSUM, &["x-amz-transition-default-minimum-object-size"],
     ], Xml(LIFECYCLE_XML)),
+    // The header below skips the test message to each destination, which is never sent here.
+    changes("PutBucketNotificationConfiguration", &["notification"], &[
+        CHECKSUM, &["x-amz-skip-destination-validation"],
+    ], Xml(NOTIFICATION_XML)),
     // Ignore the header that confirms the loss of one's own access: here, a policy cannot lock the
     // bucket's owner out.
     changes("PutBucketPolicy", &["policy"], &[CHECKSUM, &["x-amz-confirm-remove-self-bucket-access"]], Json),

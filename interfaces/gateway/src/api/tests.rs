@@ -13,15 +13,16 @@ use std::process::Command;
 use std::sync::Arc;
 
 /// Pairs of botocore operations with identical requests. The first is routed as the second.
-const ALIASES: [(&str, &str); 4] = [
+const ALIASES: [(&str, &str); 5] = [
     ("GetBucketLifecycle", "GetBucketLifecycleConfiguration"),
     ("GetBucketNotification", "GetBucketNotificationConfiguration"),
     ("ListDirectoryBuckets", "ListBuckets"),
     ("PutBucketLifecycle", "PutBucketLifecycleConfiguration"),
+    ("PutBucketNotification", "PutBucketNotificationConfiguration"),
 ];
 
 /// Prefixes of the headers and XML paths that supported operations refuse on purpose.
-const REFUSED: [&str; 19] = [
+const REFUSED: [&str; 20] = [
     "x-amz-bucket-namespace",
     "x-amz-checksum-md5",
     "x-amz-checksum-sha512",
@@ -37,6 +38,7 @@ const REFUSED: [&str; 19] = [
     "CreateBucketConfiguration/Bucket",
     "CreateBucketConfiguration/Location/",
     "CreateBucketConfiguration/Tags",
+    "NotificationConfiguration/EventBridgeConfiguration",
     "ObjectLockConfiguration/Rule/DefaultRetention/DefaultEventHold",
     "Retention/EventHold/",
     "Retention/EventHoldDuration",

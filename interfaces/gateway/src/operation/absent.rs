@@ -49,13 +49,6 @@ pub(super) async fn get_bucket_logging(
     empty_response(Context::of(&request)?, &request.input.bucket).await
 }
 
-/// Returns an empty configuration, because event notifications are not supported.
-pub(super) async fn get_bucket_notification_configuration(
-    request: S3Request<dto::GetBucketNotificationConfigurationInput>,
-) -> S3Result<S3Response<dto::GetBucketNotificationConfigurationOutput>> {
-    empty_response(Context::of(&request)?, &request.input.bucket).await
-}
-
 /// Checks access, but deletes nothing: bucket replication can never be configured.
 pub(super) async fn delete_bucket_replication(
     request: S3Request<dto::DeleteBucketReplicationInput>,

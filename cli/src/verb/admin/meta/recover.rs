@@ -168,7 +168,7 @@ impl RecoverArgs {
         report_administrator(&outcome);
         report_next_steps(&outcome, self.config.is_none());
         if outcome.state.lacks_key_secret && self.new_s3_secret {
-            note("replace all S3 access keys, and add the sign-on providers again");
+            note("replace all S3 access keys, and add the sign-on providers and targets again");
         } else if outcome.state.lacks_key_secret {
             note(advice!(
                 "warning: the secret of the S3 access keys was not restored; run {}, or replace \

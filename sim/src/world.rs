@@ -14,6 +14,7 @@ pub mod offload;
 pub(crate) mod process;
 pub(crate) mod provider;
 pub mod random;
+pub(crate) mod receiver;
 pub(crate) mod trace;
 
 use crate::check::verdict::Tally;

@@ -228,7 +228,6 @@ fn the_replay_line_of_a_failure_replays_it_to_the_same_trace() {
     assert_eq!(hash(&other_build.stderr), failed_run["trace"]);
 }
 
-/// S3 requests take longer with an audit log, which a log filter must not turn on or off.
 #[test]
 fn a_log_filter_does_not_change_the_run() {
     let command = "replay --scenario parts-are-freed --seed 1 --until 5s";

@@ -26,6 +26,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "dfs-nodes",
         &[
             "dfs-core",
+            "dfs-metadata",
             "dfs-transport",
             "dfs-supervision",
             "dfs-engine",

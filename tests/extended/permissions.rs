@@ -83,7 +83,7 @@ fn is_for_gateways(service: Service, method: u8) -> bool {
         remove_bucket change_bucket find_bucket show_bucket list_buckets open_object list_objects \
         list_versions put_directory delete_objects change_object create_multipart \
         complete_multipart abort_multipart list_multiparts list_parts who_am_i show_access \
-        check_upload show_service";
+        change_notifications show_notifications check_upload show_service";
 
     match service {
         Service::Namespace => NAMES.split(' ').any(|name| name == NAMESPACE.name(method)),
@@ -121,7 +121,12 @@ fn namespace_roles(method: u8) -> &'static [Role] {
         | "find_authorization"
         | "sign_in"
         | "report_requests" => return &[Role::Gateway],
-        "confirm_recovery" => return &[Role::Admin],
+        "confirm_recovery" | "add_target" | "remove_target" | "test_target" => {
+            return &[Role::Admin];
+        }
+        "list_targets" | "change_notifications" | "show_notifications" => {
+            return &[Role::Client, Role::Admin];
+        }
         "set_provider" | "remove_provider" | "list_providers" | "bind_user" | "set_password" => {
             return &[Role::Admin];
         }

@@ -139,18 +139,18 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
     run(admin, "users add bob").fails(6, "its name cannot be used again");
     assert_eq!(run(admin, "grants home/bob").succeeds().stdout, "");
 
-    let lines: Vec<Value> =
-        fs::read_to_string(audit_log).unwrap().lines().map(|line| line.parse().unwrap()).collect();
     let is_audited = |user: &str, outcome: &str, text: &str| {
-        lines.iter().any(|line| {
+        let log = fs::read_to_string(&audit_log).unwrap();
+        log.lines().filter_map(|line| line.parse::<Value>().ok()).any(|line| {
             line["user"] == user && line["outcome"] == outcome && line.to_string().contains(text)
         })
     };
-    assert!(
+    dfs_tests::cluster::wait_until("the audit log has the changes and the refusals", || {
         is_audited("alice", "done", "home/alice/copied")
             && is_audited("bob", "refused", "home/alice/pay")
-    );
-    assert!(is_audited("bob", "refused", "list_users") && !is_audited("bob", "done", ""));
+            && is_audited("bob", "refused", "list_users")
+    });
+    assert!(!is_audited("bob", "done", ""));
 }
 
 #[test]

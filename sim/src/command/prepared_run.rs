@@ -9,7 +9,6 @@ use crate::scenario::Scenario;
 use crate::world::WorldSettings;
 use crate::world::trace::{LogLayer, TraceReader};
 use clap::Args;
-use dfs_engine::audit::AUDIT_TARGET;
 use std::fmt;
 use std::fs::File;
 use std::io::{BufWriter, IsTerminal};
@@ -19,7 +18,6 @@ use std::time::Duration;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
-use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
@@ -162,12 +160,8 @@ pub(super) fn clear_line() {
 /// Starts writing log lines to the trace and, if there is a filter, to standard error.
 fn start_logging(filter: Option<&str>, level: LevelFilter) {
     let stderr_layer = filter.map(|filter| {
-        // Enable audit events as `LogLayer` does, but do not print them. A filter that rejects the
-        // nodes' `tracing::enabled!` check would also lose the next line.
-        let writer =
-            MakeWriterExt::with_filter(std::io::stderr, |event| event.target() != AUDIT_TARGET);
-        let layer = tracing_subscriber::fmt::layer().with_writer(writer).with_timer(VirtualTime);
-        layer.with_filter(EnvFilter::new(format!("{filter},{AUDIT_TARGET}=info")))
+        let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+        layer.with_timer(VirtualTime).with_filter(EnvFilter::new(filter))
     });
 
     // Ignore the error, which only means that the process is already logging.

@@ -39,6 +39,7 @@ pub mod mount_panics;
 mod mounts;
 mod names;
 mod node_panics;
+mod notifications;
 mod objects;
 mod operators;
 mod packets;
@@ -172,6 +173,7 @@ impl ScriptedScenario {
             mount_panics::all(),
             budgets::all(),
             costs::all(),
+            notifications::all(),
             write_back::all(),
             random_writes::all(),
             cached_reads::all(),

@@ -30,6 +30,7 @@ mod metadata;
 mod mount;
 pub mod mount_panic;
 mod nodes;
+pub mod notification;
 pub mod objects;
 mod operation;
 mod operator;

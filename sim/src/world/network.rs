@@ -13,8 +13,9 @@ pub use link::Link;
 
 use crate::world::provider;
 use crate::world::random::{Random, Seed};
+use crate::world::receiver::{self, Receiver};
 use crate::world::trace::Trace;
-use dfs_transport::world::{HttpsExchange, HttpsRequest, Network, Scope};
+use dfs_transport::world::{HttpsClient, HttpsExchange, HttpsRequest, Network, Scope};
 use link::{Fate, Wire};
 use parking_lot::{Mutex, MutexGuard};
 use quinn::udp::{EcnCodepoint, Transmit};
@@ -70,6 +71,7 @@ struct NetworkState {
     statistics: NetworkStatistics,
     /// Number of payload bytes that were delivered to sockets, for each direction.
     delivered_bytes: BTreeMap<Direction, u64>,
+    receiver: Receiver,
 }
 
 /// The addresses of the sender and the receiver.
@@ -95,6 +97,11 @@ pub struct NetworkStatistics {
 }
 
 impl SimNetwork {
+    /// Reads or changes the simulated receiver of webhooks.
+    pub(crate) fn with_receiver<T>(&self, action: impl FnOnce(&mut Receiver) -> T) -> T {
+        action(&mut self.state().receiver)
+    }
+
     /// Creates a network without machines. `scope` owns the task that delivers the packets.
     pub fn new(scope: &Scope, seed: Seed, default_link: Link, trace: Trace) -> SimNetwork {
         let state = NetworkState {
@@ -111,6 +118,7 @@ impl SimNetwork {
             unplugged: BTreeSet::new(),
             statistics: NetworkStatistics::default(),
             delivered_bytes: BTreeMap::new(),
+            receiver: Receiver::default(),
         };
 
         let start = trace.start();
@@ -483,14 +491,18 @@ impl Network for Host {
         Err(io::ErrorKind::NotFound.into())
     }
 
-    /// Reaches the simulated provider. A machine that is cut off gets no response.
-    fn https(&self, request: HttpsRequest, _: Vec<Vec<u8>>) -> HttpsExchange {
+    /// Reaches the simulated provider or receiver. A machine that is cut off gets no response.
+    fn https(&self, request: HttpsRequest, _: Arc<HttpsClient>) -> HttpsExchange {
+        let network = self.network.clone();
         let is_cut_off = self.network.state().unplugged.contains(&self.address);
         Box::pin(async move {
             if is_cut_off {
                 return std::future::pending().await;
             }
             tokio::time::sleep(provider::RESPONSE_TIME).await;
+            if request.uri() == receiver::URL {
+                return Ok(network.with_receiver(|receiver| receiver.respond(&request)));
+            }
             provider::respond(&request)
         })
     }

@@ -70,6 +70,16 @@ fn the_root_and_the_status_answer_during_an_outage() {
 }
 
 #[test]
+fn a_mount_can_log_every_open() {
+    run_with_helpers(
+        r#"mount -t dfs -o $options,log_opens,prefix=$PREFIX $DFS_CLUSTER m
+        mkdir m/d; echo new >m/d/g; for _ in {1..30}; do is content cat m/f; done; umount m
+        soon eval '[[ $(grep -c "open.* path=.*f. file=.* uid=0 .*writes=false" m.log) == 30 ]]'
+        is 1 grep -c 'open.* path=.*d/g.*writes=true' m.log"#,
+    );
+}
+
+#[test]
 fn the_last_known_mode_of_the_root_lets_nobody_in() {
     run_with_helpers(
         r#"mount -t dfs -o $options,no_leases,prefix=$PREFIX $DFS_CLUSTER m

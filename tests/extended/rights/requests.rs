@@ -774,6 +774,16 @@ fn object_cases(fixture: &Fixture, user: &str) -> Vec<Case> {
         case(By::Nothing, ListBuckets { after: None }),
         case(By::Name, FindBucket { name: SECRET.parse().unwrap() }),
         case(by, ShowBucket { bucket }),
+        case(By::Nothing, ListTargets {}),
+        case(By::Name, ShowNotifications::Of(Some(name(SECRET)))),
+        case(
+            By::Name,
+            fixture.once(ChangeNotifications {
+                directory: Some(name(SECRET)),
+                removed: None,
+                added: Vec::new(),
+            }),
+        ),
         case(By::Name, AcceptBucket { name: name(SECRET), for_everyone: false }),
         case(by, fixture.once(SetBucketMode { bucket, mode: 0o755.into() })),
         case(

@@ -2,6 +2,7 @@
 //!
 //! If a client is not installed, its test is skipped with a message.
 
+mod notifications;
 mod temporary_keys;
 
 use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, build, bytes, finish, this_build};
@@ -31,7 +32,10 @@ struct User {
 
 impl User {
     fn new() -> User {
-        let cluster = Cluster::with_gateways(1, 1, 1);
+        User::of(Cluster::with_gateways(1, 1, 1))
+    }
+
+    fn of(cluster: Cluster) -> User {
         let home = cluster.scratch();
 
         fs::create_dir_all(home.path().join("source/deep/er")).unwrap();

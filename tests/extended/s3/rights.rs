@@ -108,6 +108,7 @@ DeleteBucketWebsite     | manage | 204 | DELETE /$PLAIN?website
 GetBucketAccelerateConfiguration | manage | 200 | GET /$PLAIN?accelerate
 GetBucketLogging        | manage | 200 | GET /$PLAIN?logging
 GetBucketNotificationConfiguration | manage | 200 | GET /$PLAIN?notification
+PutBucketNotificationConfiguration | manage | 200 | PUT /$PLAIN?notification | <NotificationConfiguration/>
 GetBucketRequestPayment | manage | 200 | GET /$PLAIN?requestPayment
 GetBucketPolicyStatus   | manage | 200 | GET /$PLAIN?policyStatus
 GetBucketAcl            | manage | 200 | GET /$VAULT?acl

@@ -67,3 +67,9 @@ fn snapshots_are_taken_restored_and_freed() {
         &["take snapshot", "read in snapshot", "restore 1,000 files", "free changed names"],
     );
 }
+
+#[test]
+#[ignore = "starts a cluster; .ci/nightly runs it"]
+fn events_are_delivered_and_timed() {
+    check("notifications --duration 200ms", &["events to one target", "write until event, median"]);
+}

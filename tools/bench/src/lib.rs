@@ -8,6 +8,7 @@
 
 mod disk;
 mod mirror;
+mod notifications;
 mod repair_planner;
 mod report;
 mod scale;
@@ -52,6 +53,8 @@ enum Verb {
     Mirror(mirror::MirrorBenchmark),
     /// Measure snapshots of a directory with many files
     Snapshots(snapshots::SnapshotBenchmark),
+    /// Measure the delivery of events to a target
+    Notifications(notifications::NotificationBenchmark),
     /// Measure how long repair planning can pause the leader
     RepairPlanner,
     /// Run the storage nodes of one host; the benchmarks do this
@@ -82,6 +85,9 @@ impl CommandLine {
             Verb::Disk(benchmark) => measure(async |world| benchmark.run(world, program).await),
             Verb::Mirror(benchmark) => measure(async |world| benchmark.run(world, program).await),
             Verb::Snapshots(benchmark) => {
+                measure(async |world| benchmark.run(world, program).await)
+            }
+            Verb::Notifications(benchmark) => {
                 measure(async |world| benchmark.run(world, program).await)
             }
             Verb::RepairPlanner => {

@@ -1,7 +1,6 @@
 //! Adds the log lines of nodes to the trace.
 
 use super::Trace;
-use dfs_engine::audit::AUDIT_TARGET;
 use dfs_transport::world::Scope;
 use std::cell::RefCell;
 use std::fmt::{self, Write as _};
@@ -34,13 +33,8 @@ pub struct LogLayer;
 
 impl LogLayer {
     /// Returns the layer for log lines of this project's crates. Lines below `level` are ignored.
-    ///
-    /// It also subscribes to the audit log, and discards its lines. Nodes do more work if anybody
-    /// subscribes to it, and that must not depend on the options of a run.
     pub fn layer<S: Subscriber + for<'s> LookupSpan<'s>>(level: LevelFilter) -> impl Layer<S> {
-        LogLayer.with_filter(
-            Targets::new().with_target("dfs_", level).with_target(AUDIT_TARGET, LevelFilter::INFO),
-        )
+        LogLayer.with_filter(Targets::new().with_target("dfs_", level))
     }
 }
 
@@ -61,9 +55,6 @@ impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for LogLayer {
     }
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
-        if event.metadata().target() == AUDIT_TARGET {
-            return;
-        }
         let Some(trace) = CURRENT.with_borrow(Clone::clone) else { return };
 
         // Label the line with the innermost actor, or else with the last part of the module path.

@@ -12,7 +12,7 @@ const NEEDS: [&str; 2] = ["python3 -c 'import boto3'", "command -v aws"];
 impl User {
     /// Runs a Python script that can import `steps`, after the shell commands in `preparation`.
     #[track_caller]
-    fn run_python(&self, preparation: &str, script: &str) {
+    pub(super) fn run_python(&self, preparation: &str, script: &str) {
         fs::write(self.home.path().join("steps.py"), include_str!("steps.py")).unwrap();
         fs::write(self.home.path().join("script.py"), script).unwrap();
         self.run(&format!("{preparation}\npython3 script.py"));

@@ -205,6 +205,7 @@ impl<'c> CommandRunner<'c> {
             "whoami" => _ = client.users().who_am_i().await?,
             "users" | "groups" => _ = client.users().list().await?,
             "sign-on" => _ = client.sign_on().providers().await?,
+            "notify" => _ = client.notifications().all().await?,
             "s3 key" => _ = client.access_keys().list(None).await?,
             "s3 bucket" => _ = client.buckets().list().await?,
             "maintenance" => {

@@ -242,6 +242,20 @@ groups:
         annotations:
           problems: mirror_unconfirmed mirror_differs
           summary: "a mirror differs from its source, or is read-only after a recovery; see dfs-cli status"
+      - alert: DfsTargetBehind
+        expr: max(dfs_problems{kind=~"target_lags|target_missed_events"}) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          problems: target_lags target_missed_events
+          summary: "a webhook lags behind or has missed events; see dfs-cli notify list"
+      - alert: DfsAuditLogFails
+        expr: dfs_audit_log_failing > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          problems: audit_log_fails
+          summary: "a metadata node cannot write its audit log"
       - alert: DfsParityDisputed
         expr: max(dfs_problems{kind="parity_disputed"}) > 0
         labels: {severity: ticket}

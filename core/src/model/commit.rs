@@ -18,7 +18,7 @@ mod encoding;
 use super::{
     AttributeChange, FileAttributes, FileInfo, FilePath, NewObject, NewPart, StoredObject,
 };
-use crate::format::FormatLevel;
+use crate::format::{Added, FormatLevel};
 use crate::types::id::{InodeId, Revision};
 use crate::types::range::FileSpan;
 use crate::types::time::FileTime;
@@ -175,6 +175,8 @@ pub struct Committed {
     pub crowded: Vec<FileSpan>,
     /// The version and the digests, if the target is an object or a part.
     pub object: Option<StoredObject>,
+    /// True if the writer has the file open, and a feed may wait for the report of its `close`.
+    pub awaits_close: Added<{ FormatLevel::RELEASE_0_5.0 }, bool>,
 }
 
 /// Reserves [`RESERVED_INODES`](crate::limit::RESERVED_INODES) ids for [`NewInode::id`].

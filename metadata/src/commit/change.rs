@@ -17,7 +17,7 @@ use dfs_core::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, REPLICATED_GROU
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileTarget,
-    FileType, NewInode, depends_on_bytes, is_outdated_by_edit,
+    FileType, NewInode, WriterState, depends_on_bytes, is_outdated_by_edit,
 };
 use dfs_core::types::id::{InodeId, Revision};
 use dfs_core::types::name::FileName;
@@ -31,11 +31,16 @@ pub fn execute(
 ) -> Result<Committed, MetadataError> {
     check_fields(commit)?;
 
+    let is_open = tx.request.program.writer == WriterState::Open;
+    let awaits_close = (is_open && !tx.counters.feed.is_idle()).into();
+
     // S3 goes on serving the version that an unfinished commit would edit, so edit a copy of it.
-    let Some(copy) = plan_copy(tx, commit)? else { return store(tx, commit) };
+    let Some(copy) = plan_copy(tx, commit)? else {
+        return Ok(Committed { awaits_close, ..store(tx, commit)? });
+    };
     let previous = store(tx, &copy)?.previous;
     let edit = Commit { expect: Expect::Any, ..commit.clone() };
-    Ok(Committed { previous, ..store(tx, &edit)? })
+    Ok(Committed { previous, awaits_close, ..store(tx, &edit)? })
 }
 
 /// Returns the commit that gives a finished object a new version before an unfinished edit.
@@ -294,7 +299,13 @@ fn edit(
         new_file::check_nameless(tx, id, &record)?;
     }
 
-    Ok(Committed { file: description::file(id, name, record)?, previous, crowded, object: None })
+    Ok(Committed {
+        file: description::file(id, name, record)?,
+        previous,
+        crowded,
+        object: None,
+        awaits_close: false.into(),
+    })
 }
 
 /// Returns true if a merge only compacts its file, and may therefore exceed quotas.

@@ -81,7 +81,13 @@ impl CreatedFile {
     pub fn committed(self, name: Option<&FileName>) -> Result<Committed, StateError> {
         let name = name.cloned().unwrap_or_else(|| FileName::of_nameless(self.id));
         let file = description::file(self.id, name, self.record)?;
-        Ok(Committed { file, previous: None, crowded: self.crowded, object: None })
+        Ok(Committed {
+            file,
+            previous: None,
+            crowded: self.crowded,
+            object: None,
+            awaits_close: false.into(),
+        })
     }
 }
 

@@ -456,7 +456,13 @@ fn require(condition: bool) -> Option<()> {
 }
 
 fn commit_result(file: FileInfo, previous: Option<Revision>) -> ChangeResult {
-    ChangeResult::Commit(Committed { file, previous, crowded: Vec::new(), object: None })
+    ChangeResult::Commit(Committed {
+        file,
+        previous,
+        crowded: Vec::new(),
+        object: None,
+        awaits_close: false.into(),
+    })
 }
 
 /// Changes the times, the owner or the mode. A new mode also updates the access ACL.

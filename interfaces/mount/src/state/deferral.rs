@@ -204,7 +204,8 @@ impl CommitTracker<'_> {
             self.deferral.content = Some(ProvisionalContent { bytes, confirmed });
         }
 
-        self.handle_stored(committed, now);
+        // A prediction cannot know whether the file is watched.
+        self.handle_stored(Committed { awaits_close: true.into(), ..committed }, now);
     }
 
     /// Records that the cluster applied a deferred change. Nothing that programs see changes.

@@ -143,7 +143,10 @@ impl<'a> CommitPlanner<'a> {
 
 impl CommitTracker<'_> {
     /// Adopts the result of a successful commit, and clears the pending changes.
-    pub fn handle_stored(&mut self, Committed { file, previous, .. }: Committed, now: Instant) {
+    pub fn handle_stored(&mut self, committed: Committed, now: Instant) {
+        let Committed { file, previous, awaits_close, .. } = committed;
+        self.writers.handle_stored(*awaits_close);
+
         // Outdate the kernel's pages if another client changed the file first. An append succeeds
         // even then.
         let is_expected =

@@ -258,7 +258,13 @@ fn an_append_after_changes_of_others_drops_the_cache() {
         state.edit().handle_write(100..110, DirtyBytes::Spilled, WritePosition::End, FileTime(2));
         let previous = Some(Revision { inode: FILE, commit: CommitNumber(previous) });
         state.commits().handle_stored(
-            Committed { file: info(12, 110), previous, crowded: Vec::new(), object: None },
+            Committed {
+                file: info(12, 110),
+                previous,
+                crowded: Vec::new(),
+                object: None,
+                awaits_close: false.into(),
+            },
             now,
         );
         state.kernel.missed_generation().unwrap_or(0)
@@ -340,14 +346,26 @@ fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     // A preallocated file has no bytes to overwrite.
     let (mut preallocated, _) = stored_file();
     let file = FileInfo { data_bytes: 0, ..info(11, 1 << 30) };
-    let committed = Committed { file, previous: None, crowded: Vec::new(), object: None };
+    let committed = Committed {
+        file,
+        previous: None,
+        crowded: Vec::new(),
+        object: None,
+        awaits_close: false.into(),
+    };
     preallocated.commits().handle_stored(committed, now);
     assert!(write(&mut preallocated, 0));
 
     // The file grows to 1 GiB. The next write lies inside it, but continues the earlier stream.
     state.handle_stream_started();
     state.commits().handle_stored(
-        Committed { file: info(11, 1 << 30), previous: None, crowded: Vec::new(), object: None },
+        Committed {
+            file: info(11, 1 << 30),
+            previous: None,
+            crowded: Vec::new(),
+            object: None,
+            awaits_close: false.into(),
+        },
         now,
     );
     assert!(write(&mut state, 100 + STREAM_BYTES_MIN));
@@ -384,7 +402,13 @@ fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
         }
         let target = state.plan().commit().target;
         state.commits().handle_stored(
-            Committed { file: info(11, 100), previous: None, crowded: Vec::new(), object: None },
+            Committed {
+                file: info(11, 100),
+                previous: None,
+                crowded: Vec::new(),
+                object: None,
+                awaits_close: false.into(),
+            },
             now,
         );
         target

@@ -142,8 +142,13 @@ mod tests {
         assert_eq!([is_due(&state, now), is_due(&state, later)], [Some(false), Some(true)]);
 
         // A stored file costs nothing, but is due at once if its writer continues.
-        let committed =
-            Committed { file: info(11, 100), previous: None, crowded: Vec::new(), object: None };
+        let committed = Committed {
+            file: info(11, 100),
+            previous: None,
+            crowded: Vec::new(),
+            object: None,
+            awaits_close: false.into(),
+        };
         state.commits().handle_stored(committed, later);
         assert_eq!(is_due(&state, later), None);
         write(&mut state, 200, later);

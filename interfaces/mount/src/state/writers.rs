@@ -61,6 +61,11 @@ impl Writers {
         program
     }
 
+    /// Records the result of a commit. While nothing is watched, no report needs to follow it.
+    pub(super) fn handle_stored(&mut self, awaits_close: bool) {
+        self.is_left_open &= awaits_close;
+    }
+
     /// Returns true if the cluster must learn when the writers are done.
     pub fn is_left_open(&self) -> bool {
         self.is_left_open
@@ -104,6 +109,12 @@ mod tests {
             [reported(&mut writers), reported(&mut writers)],
             [Some(WriterState::Interrupted), None]
         );
+
+        writers.add(writer);
+        writers.begin_commit(false);
+        writers.handle_stored(false);
+        writers.close(writer);
+        assert_eq!(reported(&mut writers), None, "nothing is watched");
 
         writers.handle_change(Some(7));
         assert_eq!(

@@ -147,6 +147,7 @@ impl Model {
             file: self.file_info(inode, name),
             previous,
             crowded: Vec::new(),
+            awaits_close: false.into(),
         })
     }
 

@@ -419,7 +419,8 @@ mod tests {
                 previous: Some(file.revision()),
                 file,
                 crowded: Vec::new(),
-                object: None
+                object: None,
+                awaits_close: false.into()
             })],
             |_| ()
         ));

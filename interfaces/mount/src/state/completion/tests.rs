@@ -24,7 +24,13 @@ fn store(state: &mut InodeState) -> bool {
 
 fn reply(state: &mut InodeState, is_unfinished: bool) {
     let file = FileInfo { is_unfinished: is_unfinished.into(), ..info(10, 100) };
-    let committed = Committed { file, previous: None, crowded: Vec::new(), object: None };
+    let committed = Committed {
+        file,
+        previous: None,
+        crowded: Vec::new(),
+        object: None,
+        awaits_close: false.into(),
+    };
     state.commits().handle_stored(committed, Instant::now());
 }
 

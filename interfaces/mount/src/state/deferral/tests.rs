@@ -27,7 +27,13 @@ fn defer(state: &mut InodeState, index: u64) -> FileInfo {
         FileInfo { inode: state.id(), changed: TIME, is_unfinished, ..info(number, commit.size) };
     let previous = state.file().map(|file| file.info.revision());
 
-    let committed = Committed { file: file.clone(), previous, crowded: Vec::new(), object: None };
+    let committed = Committed {
+        file: file.clone(),
+        previous,
+        crowded: Vec::new(),
+        object: None,
+        awaits_close: false.into(),
+    };
     state.handle_queued();
     state.commits().handle_deferred_commit(committed, content, Instant::now());
     file
@@ -69,7 +75,8 @@ fn the_commit_that_finishes_a_queued_file_has_no_content() {
 
     let file = FileInfo { is_unfinished: false.into(), ..unfinished.clone() };
     let previous = Some(file.revision());
-    let committed = Committed { file, previous, crowded: Vec::new(), object: None };
+    let committed =
+        Committed { file, previous, crowded: Vec::new(), object: None, awaits_close: false.into() };
     state.handle_queued();
     state.commits().handle_deferred_commit(committed, content, Instant::now());
     assert_eq!(state.provisional_bytes().unwrap(), "abcd");

@@ -385,6 +385,7 @@ pub fn committed(inode: InodeId, commit: u64) -> Outcome {
         previous: None,
         crowded: Vec::new(),
         object: None,
+        awaits_close: false.into(),
     })
 }
 

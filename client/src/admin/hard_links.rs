@@ -7,26 +7,21 @@ use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::tree::Tree;
 use crate::files::tree::snapshot::Snapshots;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
-use dfs_core::model::refusal::Refusal;
-use dfs_core::types::id::InodeId;
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
-    Difference, DifferenceKind, FileTarget, ListEntry, ListOuterLinks, OuterLink, OuterLinkPage,
+    Difference, DifferenceKind, FileTarget, ListEntry, ListOuterLinks, OuterLink,
     SNAPSHOTS_DIRECTORY,
 };
 use futures_util::future::join_all;
 use std::collections::{BTreeSet, VecDeque};
 
 /// A search for the files below a directory that also have a hard link outside it.
-///
-/// Keeps the id of each file that it has returned.
 #[derive(Debug)]
 pub struct OuterLinks<'c> {
     client: &'c ClientContext,
     /// The request for the next page; absent after the last one.
     request: Option<ListOuterLinks>,
     page: VecDeque<OuterLink>,
-    returned: BTreeSet<InodeId>,
 }
 
 impl Tree {
@@ -40,27 +35,23 @@ impl Tree {
 impl<'c> OuterLinks<'c> {
     pub(super) fn new(client: &'c ClientContext, directory: FileTarget) -> OuterLinks<'c> {
         let request = Some(ListOuterLinks { directory, after: None });
-        OuterLinks { client, request, page: VecDeque::new(), returned: BTreeSet::new() }
+        OuterLinks { client, request, page: VecDeque::new() }
     }
 
-    /// Returns the next file, under one of its names. A leader of release 0.4.0 finds none.
+    /// Returns the next file, under one of its names.
     ///
     /// # Errors
-    /// The directory does not exist, or this client may neither list nor manage it.
+    /// The directory does not exist, or this client may neither list nor manage it. A leader of release
+    /// 0.4.0 [does not know the request](ClientError::is_unknown_request).
     pub async fn next(&mut self) -> Result<Option<OuterLink>, ClientError> {
         loop {
-            while let Some(link) = self.page.pop_front() {
-                if self.returned.insert(link.inode) {
-                    return Ok(Some(link));
-                }
+            if let Some(link) = self.page.pop_front() {
+                return Ok(Some(link));
             }
 
             let Some(request) = self.request.take() else { return Ok(None) };
             let subject = Subject::File(&request.directory);
-            let page = match self.client.leader.ask(&request, subject).await {
-                Err(ClientError::Refused(Refusal::UnknownMethod)) => OuterLinkPage::default(),
-                page => page?,
-            };
+            let page = self.client.leader.ask(&request, subject).await?;
             if page.next.is_some() && page.next <= request.after {
                 return Err(ClientError::InvalidReply(
                     "a page of links does not follow the previous one",

@@ -299,6 +299,12 @@ impl ClientError {
         matches!(self.bucket_refusal(), Some(BucketRefusal::Sealed))
     }
 
+    /// Returns true if the leader runs an older release, which lacks the request.
+    #[must_use]
+    pub fn is_unknown_request(&self) -> bool {
+        matches!(self, ClientError::Refused(Refusal::UnknownMethod))
+    }
+
     /// Returns true if a read failed because each node that has the chunk reports damage.
     #[must_use]
     pub fn is_data_lost(&self) -> bool {

@@ -233,6 +233,16 @@ async fn a_deleted_file_is_gone_and_an_unknown_one_is_told_as_such() {
     assert!(matches!(error, ClientError::Refused(Refusal::UnknownMethod)), "{error}");
 }
 
+/// Like a leader of release 0.4.0, the fake cluster cannot search for hard links.
+#[tokio::test]
+async fn a_leader_that_cannot_search_for_links_does_not_report_none() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+
+    let mut links = client.tree().outer_links(FileName::new("directory").unwrap().into());
+    assert!(links.next().await.unwrap_err().is_unknown_request());
+}
+
 #[tokio::test]
 async fn all_files_below_a_prefix_are_deleted_though_answers_are_lost() {
     let cluster = Cluster::start();

@@ -1,11 +1,11 @@
 //! Finds the files below a directory that also have a hard link outside it.
 //!
-//! The search enters only directories whose totals show hard links. A file's links are read at its
-//! first one, so the cost grows with the number of names, not with its square.
+//! The search enters only directories whose totals show hard links. It reports each file once, so
+//! its caller need not remember them.
 
 use crate::access::Access;
 use crate::inode::{inodes, mark, past_file, requester, usage};
-use crate::record::InodeRecord;
+use crate::record::{InodeRecord, Link};
 use crate::state::{INODES, LINKS};
 use crate::table::{MetadataError, PageBudget, ReadScope, StateError, StateReader};
 use crate::tree::listing::TreeWalk;
@@ -102,7 +102,7 @@ fn has_links(view: &dyn StateReader, directory: InodeId) -> Result<bool, StateEr
 impl LinkSearch<'_> {
     /// Describes the file at the relative path `name`, if it has a name outside.
     ///
-    /// A file whose first link is inside is reported only at that link.
+    /// A file is reported only at the first of its links that is inside.
     fn examine(&mut self, name: &[u8], id: InodeId) -> Result<Option<OuterLink>, StateError> {
         let record = inodes::referred(self.view, id)?;
         let Some(first) = record.first_link().filter(|_| record.links() > 1) else {
@@ -110,14 +110,15 @@ impl LinkSearch<'_> {
         };
 
         let is_counted = self.position(first.directory)?.is_inside;
-        if is_counted {
-            let (parent, component) = name
-                .split_at(name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1));
-            let is_first = first.component[..] == *component
-                && path::directory_at(self.view, self.top, parent)? == Some(first.directory);
-            if !is_first || !self.has_further_link_outside(id)? {
-                return Ok(None);
-            }
+        let reported = if is_counted { Some(first.clone()) } else { self.further_link(id, true)? };
+        let Some(reported) = reported else { return Ok(None) };
+
+        let (parent, component) =
+            name.split_at(name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1));
+        let is_reported = reported.component[..] == *component
+            && path::directory_at(self.view, self.top, parent)? == Some(reported.directory);
+        if !is_reported || (is_counted && self.further_link(id, false)?.is_none()) {
+            return Ok(None);
         }
 
         let name = NameBytes::concat(&[&self.prefix, name]);
@@ -131,15 +132,16 @@ impl LinkSearch<'_> {
         }))
     }
 
-    fn has_further_link_outside(&mut self, id: InodeId) -> Result<bool, StateError> {
+    /// Returns the first of a file's further links that is inside the directory, or outside it.
+    fn further_link(&mut self, id: InodeId, is_inside: bool) -> Result<Option<Link>, StateError> {
         let key = |directory| (id, InodeId(directory), NameBytes::default());
         let mut links = LINKS.range(key(0)..key(u64::MAX)).scan();
-        while let Some(((_, directory, _), ())) = links.next(self.view)? {
-            if !self.position(directory)?.is_inside {
-                return Ok(true);
+        while let Some(((_, directory, component), ())) = links.next(self.view)? {
+            if self.position(directory)?.is_inside == is_inside {
+                return Ok(Some(Link { directory, component }));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Returns the nearest marked directory of each name outside that gives access to a file.

@@ -140,12 +140,22 @@ impl GrantsArgs {
                 Err(ClientError::NotFound { .. }) => return Err(self.path.not_found()),
                 access => access?,
             };
-            let through_links =
-                match client.grants().through_links(self.path.target(), &mut access).await {
-                    // Such a user sees neither the files nor the grants of others.
-                    Err(error) if error.kind() == ErrorKind::Denied => Vec::new(),
-                    grants => grants?,
-                };
+            let through_links = match client
+                .grants()
+                .through_links(self.path.target(), &mut access)
+                .await
+            {
+                // Such a user sees neither the files nor the grants of others.
+                Err(error) if error.kind() == ErrorKind::Denied => Vec::new(),
+                Err(error) if error.is_unknown_request() => {
+                    note(
+                        "warning: the metadata leader runs an older release, so this list lacks \
+                             the grants on subdirectories and those that apply through hard links",
+                    );
+                    Vec::new()
+                }
+                grants => grants?,
+            };
             Ok((access, through_links))
         })?;
         let EffectiveAccess { applying: mut grants, below, exposure } = access;

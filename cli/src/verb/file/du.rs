@@ -29,6 +29,8 @@ use std::collections::BTreeMap;
 const PAGE_LINES: usize = 1000;
 /// Maximum number of files that are named because a quota misses them.
 const WARNINGS_MAX: usize = 10;
+const LINKS_UNKNOWN: &str = "warning: the metadata leader runs an older release, so the totals may \
+                             lack files that have a hard link outside the directory";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -168,7 +170,13 @@ impl DuArgs {
                     let uncounted = if selection.is_file() {
                         UncountedFiles::default()
                     } else {
-                        UncountedFiles::find(tree, &prefix, &totals, self.depth).await?
+                        match UncountedFiles::find(tree, &prefix, &totals, self.depth).await {
+                            Err(error) if error.is_unknown_request() => {
+                                note(LINKS_UNKNOWN);
+                                UncountedFiles::default()
+                            }
+                            files => files?,
+                        }
                     };
 
                     if self.references {

@@ -4,12 +4,13 @@ use super::PlannedChange;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
-use crate::operator::failure::Failure;
+use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::naming::remote_path::RemotePath;
 use crate::operator::volume::check_quota_change;
 use dfs_core::advice;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::wire::metadata::{FileTarget, Quota, QuotaChange};
+use dfs_core::types::id::InodeId;
+use dfs_core::wire::metadata::{FileTarget, ListEntry, Quota, QuotaChange};
 
 /// Maximum number of files that a refusal names.
 const NAMED_FILES_MAX: usize = 10;
@@ -63,7 +64,7 @@ pub async fn plan_quota<'c>(
 pub(super) async fn check_countable(tree: &Tree, directory: FileTarget) -> Result<(), Failure> {
     let files = match name_outer_links(tree, directory).await {
         // A new home does not exist yet. Otherwise the change itself reports these errors.
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => None,
+        Err(failure) if matches!(failure.kind, FailureKind::NotFound | FailureKind::Denied) => None,
         files => files?,
     };
     let Some(files) = files else { return Ok(()) };
@@ -78,19 +79,57 @@ pub(super) async fn check_countable(tree: &Tree, directory: FileTarget) -> Resul
 }
 
 /// Names the first files below `directory` that have a hard link outside it, if there are any.
+///
+/// # Errors
+/// Also fails if the leader cannot tell.
 pub async fn name_outer_links(
     tree: &Tree,
     directory: FileTarget,
-) -> Result<Option<String>, ClientError> {
-    let mut links = tree.outer_links(directory);
+) -> Result<Option<String>, Failure> {
+    let mut links = tree.outer_links(directory.clone());
     let mut names = Vec::new();
-    while let Some(link) = links.next().await? {
-        if names.len() == NAMED_FILES_MAX {
-            return Ok(Some(format!("{} and others", names.join(", "))));
+    loop {
+        match links.next().await {
+            Ok(Some(_)) if names.len() == NAMED_FILES_MAX => {
+                return Ok(Some(format!("{} and others", names.join(", "))));
+            }
+            Ok(Some(link)) => names.push(link.name.to_string()),
+            Ok(None) => return Ok((!names.is_empty()).then(|| names.join(", "))),
+            Err(error) if error.is_unknown_request() => {
+                return check_no_links(tree, directory).await.map(|()| None);
+            }
+            Err(error) => return Err(error.into()),
         }
-        names.push(link.name.to_string());
     }
-    Ok((!names.is_empty()).then(|| names.join(", ")))
+}
+
+/// Fails unless a listing proves that no file below `directory` has several names.
+async fn check_no_links(tree: &Tree, directory: FileTarget) -> Result<(), Failure> {
+    let unknown = |reason: &str| {
+        Failure::refused(format_args!(
+            "the metadata leader runs an older release, which cannot tell whether hard links leave \
+             the directory, and {reason}"
+        ))
+        .hint("upgrade the metadata nodes")
+    };
+
+    // No link leaves the root.
+    if directory == FileTarget::Inode(InodeId::ROOT) {
+        return Ok(());
+    }
+    let Some(ListEntry::Directory(found)) = tree.find(directory).await? else { return Ok(()) };
+    let prefix = found.name.prefix();
+    if tree.is_partly_hidden(&prefix).await? {
+        return Err(unknown("you may not list it"));
+    }
+
+    let mut listing = tree.list(prefix);
+    while let Some(file) = listing.next().await? {
+        if file.links > 1 {
+            return Err(unknown(&format!("{} has several names", file.name)));
+        }
+    }
+    Ok(())
 }
 
 /// Converts the error of a quota request into a failure with a hint for the user.

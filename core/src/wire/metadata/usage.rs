@@ -89,7 +89,7 @@ pub struct ListOuterLinks {
 /// One page of the reply to [`ListOuterLinks`]. It can be empty even if more pages follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OuterLinkPage {
-    /// The files, in the order of their names. A file can appear under several of them.
+    /// The files, in the order of their names. Each appears under one of them.
     pub links: Vec<OuterLink>,
     /// Where the next page begins; absent on the last one.
     pub next: Option<NameBytes>,

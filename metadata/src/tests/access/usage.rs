@@ -113,6 +113,7 @@ fn the_search_for_outer_links_finds_each_file_and_skips_directories_without_link
     for [first, second] in [["d/many/a", "d/b"], ["d/many/c", "c"], ["z", "d/z"]] {
         let file = machine.store(first, 7).unwrap().inode;
         machine.link(file, second).unwrap();
+        machine.link(file, &format!("{second}2")).unwrap();
     }
     machine.grant("d", user("alice"), "manage").unwrap();
 

@@ -108,10 +108,12 @@ fn narrow_acl(acl: &mut BucketAcl) {
 /// Returns a refusal in a form that a build with the newest level `sender` can decode.
 #[must_use]
 pub fn refusal_for(sender: FormatLevel, mut refusal: Refusal) -> Refusal {
-    if let Refusal::AccessDenied { right, .. } = &mut refusal
-        && sender < FormatLevel::RELEASE_0_5
-    {
-        *right = right.main();
+    match &mut refusal {
+        _ if sender >= FormatLevel::RELEASE_0_5 => {}
+        Refusal::AccessDenied { right, .. } => *right = right.main(),
+        // After this refusal, such a client transfers the bytes.
+        Refusal::NotShareable => return Refusal::TooLarge,
+        _ => {}
     }
     refusal
 }

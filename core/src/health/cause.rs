@@ -116,6 +116,7 @@ impl Refusal {
             | Refusal::Replaced
             | Refusal::SettingChanged
             | Refusal::FileTooLarge
+            | Refusal::NotShareable
             | Refusal::NameTooLong
             | Refusal::TooDeep
             | Refusal::NodeSilent

@@ -583,6 +583,9 @@ pub enum Refusal {
     /// A rule of targets or notifications forbids the request.
     #[error(transparent)]
     Notification(#[from] crate::model::NotificationRefusal),
+    /// A copy cannot refer to its source's chunks. The client must transfer the bytes instead.
+    #[error("the source's data is lost, offline or has too few copies, so it cannot be shared")]
+    NotShareable,
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.

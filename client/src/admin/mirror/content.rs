@@ -256,7 +256,10 @@ impl Walk<'_> {
         };
         match self.send(RemoteCopy { walk: self, original, commit, is_indivisible: true }).await {
             Err(MirrorError::Local(ClientError::Refused(
-                Refusal::TooManyExtents { .. } | Refusal::TooLarge | Refusal::CrossesMark,
+                Refusal::TooManyExtents { .. }
+                | Refusal::TooLarge
+                | Refusal::NotShareable
+                | Refusal::CrossesMark,
             ))) => Ok(false),
             result => result.map(|_| true),
         }

@@ -82,7 +82,10 @@ impl Objects<'_> {
             // Blobs cannot be shared across this directory boundary, would make too many
             // extents, or may be unreadable.
             Err(ClientError::Refused(
-                Refusal::CrossesMark | Refusal::TooLarge | Refusal::TooManyExtents { .. },
+                Refusal::CrossesMark
+                | Refusal::NotShareable
+                | Refusal::TooLarge
+                | Refusal::TooManyExtents { .. },
             )) => Ok(None),
             // A shared range is charged for its whole blobs, so transferring only its bytes may
             // still fit the quota.

@@ -163,6 +163,7 @@ impl FileChange for RangeCopy<'_> {
             | ClientError::Refused(
                 Refusal::NotFound
                 | Refusal::CrossesMark
+                | Refusal::NotShareable
                 | Refusal::TooLarge
                 | Refusal::TooManyExtents { .. },
             ) => CANNOT_SHARE,

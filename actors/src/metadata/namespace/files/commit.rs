@@ -77,8 +77,8 @@ impl FileServer<'_> {
 
     /// Refuses to share data that may be lost or offline, unless the request was already executed.
     ///
-    /// After [`Refusal::TooLarge`], clients of all releases transfer the bytes instead. So the copy
-    /// fails like a read, and still succeeds if its own range is readable.
+    /// The client then transfers the bytes. So the copy fails like a read, and still succeeds if
+    /// its own range is readable.
     async fn check_shared_source(
         &self,
         source: Revision,
@@ -103,7 +103,7 @@ impl FileServer<'_> {
         }
 
         let was_executed = self.raft.look_up(move |view| meta::was_executed(view, key)).await?;
-        was_executed.ok_or(Refusal::TooLarge)
+        was_executed.ok_or(Refusal::NotShareable)
     }
 
     /// Refuses to share data that has fewer replicas than a write to the target is stored on.
@@ -128,7 +128,7 @@ impl FileServer<'_> {
 
         // Confirm with a linearizable read, because a new leader's local state may be stale.
         let raft = self.raft.clone().ignoring_delegations();
-        (!raft.look_up(has_too_few).await?).ok_or(Refusal::TooLarge)
+        (!raft.look_up(has_too_few).await?).ok_or(Refusal::NotShareable)
     }
 
     /// Checks that storage nodes have confirmed the replicas of a commit's upload.

@@ -95,7 +95,9 @@ impl<'a> FileCopy<'a> {
 
         // Try to share the source's blobs. If the leader refuses that, transfer the data instead.
         match writer.write(&mut self).await {
-            Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooLarge)) => {}
+            Err(ClientError::Refused(
+                Refusal::CrossesMark | Refusal::NotShareable | Refusal::TooLarge,
+            )) => {}
             outcome => return Ok(outcome?.file),
         }
         let whole_file = (0..self.source.size).into();

@@ -15,15 +15,16 @@ use crate::record::{
     Link, MarkedDirectories, Retention, TrashKey, TrashMove, TrashPlace, TrashRecord,
 };
 use crate::state::{REMOVED, TRASH, TRASH_MOVES, Transaction};
-use crate::table::{StateError, StateReader};
+use crate::table::{MetadataError, StateError, StateReader};
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::FREED_VERSIONS_PER_ENTRY_MAX;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::{FileName, NameBytes};
 use std::cmp::Reverse;
 
-/// Maximum number of queued moves that a request reads. With more, it waits whatever its path.
-const CHECKED_MOVES_MAX: usize = 256;
+/// Maximum number of queued moves. A further one that needs the queue is refused for the moment.
+pub const QUEUED_MOVES_MAX: usize = 256;
 
 /// Moves the trash of a directory that was moved from `old` to `new`.
 pub fn follow_rename(
@@ -31,7 +32,7 @@ pub fn follow_rename(
     directory: InodeId,
     old: &Link,
     new: &Link,
-) -> Result<(), StateError> {
+) -> Result<(), MetadataError> {
     if tx.state.level < FormatLevel::RELEASE_0_5 {
         return Ok(());
     }
@@ -46,7 +47,7 @@ pub fn follow_restore(
     directory: InodeId,
     item: &TrashRecord,
     new: &Link,
-) -> Result<(), StateError> {
+) -> Result<(), MetadataError> {
     let Some(place) = item.current_place() else { return Ok(()) };
     if tx.state.level < FormatLevel::RELEASE_0_5
         || place.name == description::whole_name(&tx.state, new)?
@@ -63,7 +64,7 @@ fn start(
     from: &FileName,
     marked: &MarkedDirectories,
     new: &Link,
-) -> Result<(), StateError> {
+) -> Result<(), MetadataError> {
     // After a mirror's move, the origin decides whether a bucket policy covers an item.
     let new_marked = mark::above(&tx.state, new.directory)?;
     let keeps_origin = marked.0.iter().any(|directory| !new_marked.0.contains(directory))
@@ -77,6 +78,8 @@ fn start(
     let must_wait =
         is_pending(&tx.state, &task.from)? || is_pending(&tx.state, &task.to.name.prefix())?;
     if must_wait || !run_batch(tx, &mut task)? {
+        let queued = TRASH_MOVES.bounds(&tx.state)?;
+        (queued.next - queued.first < QUEUED_MOVES_MAX as u64).ok_or(Refusal::TrashMoving)?;
         TRASH_MOVES.push(&mut tx.state, &task)?;
     }
     Ok(())
@@ -98,11 +101,10 @@ pub fn advance(tx: &mut Transaction<'_>) -> Result<bool, StateError> {
 
 /// Returns true if a queued move may still add or remove names that begin with `prefix`.
 pub fn is_pending(view: &dyn StateReader, prefix: &[u8]) -> Result<bool, StateError> {
-    let tasks = TRASH_MOVES.rows(view, 0..u64::MAX, CHECKED_MOVES_MAX)?;
+    let tasks = TRASH_MOVES.rows(view, 0..u64::MAX, QUEUED_MOVES_MAX)?;
     let overlaps = |path: &[u8]| path.starts_with(prefix) || prefix.starts_with(path);
 
-    Ok(tasks.len() == CHECKED_MOVES_MAX
-        || tasks.iter().any(|(_, task)| overlaps(&task.from) || overlaps(&task.to.name.prefix())))
+    Ok(tasks.iter().any(|(_, task)| overlaps(&task.from) || overlaps(&task.to.name.prefix())))
 }
 
 /// Returns true if `requester` finds an item at its [new place](TrashRecord::moved).

@@ -128,3 +128,22 @@ fn at_level_4_the_trash_keeps_its_paths() {
     machine.once(move_of("d", "e")).unwrap();
     assert_eq!(machine.trash(), ["d/a deleted"]);
 }
+
+#[test]
+fn a_full_queue_delays_only_the_moves_that_need_it() {
+    use crate::inode::trash_move::QUEUED_MOVES_MAX;
+
+    let mut machine = Machine::with_nodes(3);
+    for number in 0..=FREED_VERSIONS_PER_ENTRY_MAX {
+        delete_new(&mut machine, &format!("d0/{number}"));
+    }
+    delete_new(&mut machine, "other/file");
+
+    let step = |number: usize| move_of(&format!("d{number}"), &format!("d{}", number + 1));
+    for number in 0..QUEUED_MOVES_MAX {
+        machine.once(step(number)).unwrap();
+    }
+    assert_eq!(machine.once(step(QUEUED_MOVES_MAX)), Err(Refusal::TrashMoving));
+    machine.once(move_of("other", "small")).unwrap();
+    assert_eq!(listed(&machine, "small/"), ["small/file"]);
+}

@@ -71,6 +71,13 @@ impl NamespaceServer<'_> {
         let sender = Sender { role: inbound.peer.role, key: inbound.key };
         let notifications = NotificationServer { node, leader };
 
+        // The task that reclaims space also moves the trash.
+        let hurry_trash = move |refusal: &Refusal| {
+            if *refusal == Refusal::TrashMoving {
+                node.freed.wake();
+            }
+        };
+
         dispatch! { inbound as request:
             // Files and directories.
             CreateBlob => files.create(request, client, deadline),
@@ -95,21 +102,14 @@ impl NamespaceServer<'_> {
             ListLevel => leader.read(client, move |access| meta::list_level(access, &request)),
             ListUploads => leader.read(client, move |access| meta::list_uploads(access, &request)),
             ListExtents => files.list_extents(request, client),
-            ListDeleted => async move {
-                // The task that reclaims space also moves the trash.
-                let result = files.list_deleted(request, client).await;
-                if result == Err(Refusal::TrashMoving) {
-                    node.freed.wake();
-                }
-                result
-            },
+            ListDeleted => files.list_deleted(request, client).inspect_err(hurry_trash),
             Once<DeleteFile> => raft.write_for(client, request),
             Once<DeleteFiles> => raft.write_for(client, request),
-            Once<MoveName> => raft.write_for(client, request),
-            Once<ExchangeNames> => raft.write_for(client, request),
+            Once<MoveName> => raft.write_for(client, request).inspect_err(hurry_trash),
+            Once<ExchangeNames> => raft.write_for(client, request).inspect_err(hurry_trash),
             Once<MakeDirectory> => raft.write_for(client, request),
             Once<RemoveDirectory> => raft.write_for(client, request),
-            Once<MakeLink> => raft.write_for(client, request),
+            Once<MakeLink> => raft.write_for(client, request).inspect_err(hurry_trash),
             Once<ReserveInodes> => raft.write_for(client, request),
             Once<SetAttributes> => raft.write_for(client, request),
             Once<TouchFiles> => raft.write_for(client, request),

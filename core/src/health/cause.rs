@@ -177,6 +177,7 @@ impl BucketRefusal {
             | BucketRefusal::NotAccepted(_)
             | BucketRefusal::TooManyAcceptances
             | BucketRefusal::ControlCharacter
+            | BucketRefusal::Unfinished
             | BucketRefusal::AlreadyOwned
             | BucketRefusal::TooManyBuckets { .. }
             | BucketRefusal::RemovedBucketsFull

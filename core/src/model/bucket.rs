@@ -635,4 +635,7 @@ pub enum BucketRefusal {
     /// A rule or a tag has a character that no S3 response could show.
     #[error("rules and tags cannot contain control characters")]
     ControlCharacter,
+    /// A rename or link of an unfinished file would leave a key without its object.
+    #[error("the file is unfinished, so S3 would lose an object that it serves now")]
+    Unfinished,
 }

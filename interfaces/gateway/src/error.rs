@@ -225,6 +225,7 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         | BucketRefusal::AccessKeyExists
         | BucketRefusal::TooManyAcceptances
         | BucketRefusal::ControlCharacter
+        | BucketRefusal::Unfinished
         | BucketRefusal::TooManyAccessKeys
         | BucketRefusal::TooManyLinks => S3ErrorCode::InvalidRequest,
         BucketRefusal::Conflict(_) => return object_key_conflict(refusal),

@@ -141,7 +141,9 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
         ClientError::Refused(Refusal::Bucket(BucketRefusal::Sealed | BucketRefusal::Locked)) => {
             Errno::PERM
         }
-        ClientError::Refused(Refusal::Bucket(BucketRefusal::IsBucket)) => Errno::BUSY,
+        ClientError::Refused(Refusal::Bucket(
+            BucketRefusal::IsBucket | BucketRefusal::Unfinished,
+        )) => Errno::BUSY,
         ClientError::Refused(Refusal::Bucket(BucketRefusal::NotEmpty)) => Errno::NOTEMPTY,
         ClientError::Refused(Refusal::LevelTooLow { .. }) => Errno::NOTSUP,
         error if error.kind() == ErrorKind::Denied => Errno::ACCESS,

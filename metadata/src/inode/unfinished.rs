@@ -7,16 +7,19 @@
 //! is in the trash like any overwritten version, but its expiry does not free it: it then counts
 //! against the quotas until the file is finished, renamed or deleted. A deleted file takes that
 //! version along into the trash, and back out of it.
+//!
+//! That version never shows under a new name, which may have other readers. So an unfinished file
+//! gets no name if that would take the object from a key that stays.
 
 use super::trash::{self, RemovalGrace};
-use super::{bucket, mark};
+use super::{bucket, fence, inodes, mark};
 use crate::record::{
     InodeBody, InodeRecord, Link, OldVersion, Retention, TrashRecord, UnfinishedFile, VersionId,
 };
 use crate::state::{INODES, OLD_VERSIONS, Transaction};
 use crate::table::{StateError, StateReader};
 use dfs_core::limit::DISPLACED_KEPT_MS;
-use dfs_core::model::{RemovalReason, depends_on_bytes};
+use dfs_core::model::{FileType, RemovalReason, depends_on_bytes};
 use dfs_core::types::id::InodeId;
 use std::time::Duration;
 
@@ -28,6 +31,20 @@ pub fn is_finished_object(
 ) -> Result<bool, StateError> {
     let is_finished = file.unfinished.is_none() && file.links() > 0;
     Ok(is_finished && bucket::among(view, &mark::of_inode(view, id, file)?)?.is_some())
+}
+
+/// Returns true if a name of the inode `id` is an object that no unfinished file may hide.
+///
+/// A mirror round is exempt, because it only repeats what has happened at its source.
+pub fn is_protected(tx: &Transaction<'_>, link: &Link, id: InodeId) -> Result<bool, StateError> {
+    let record = inodes::referred(&tx.state, id)?;
+    let is_shown = record.version().is_some()
+        && record.attributes.file_type == FileType::Regular
+        && !record.is_withheld();
+
+    Ok(is_shown
+        && bucket::among(&tx.state, &mark::above(&tx.state, link.directory)?)?.is_some()
+        && !fence::is_round_in(tx, link.directory, link.directory)?)
 }
 
 /// Returns a file's state after an unfinished commit. `old` is its record before that commit.

@@ -11,7 +11,7 @@ use crate::state::Transaction;
 use crate::table::MetadataError;
 use dfs_core::limit::LINKS_MAX;
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::{ListEntry, MakeLink, Parents, RemovalReason};
+use dfs_core::model::{BucketRefusal, ListEntry, MakeLink, Parents, RemovalReason};
 use dfs_core::types::id::InodeId;
 
 /// Adds a name to an inode.
@@ -35,6 +35,12 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     let target =
         if directory.is_some() { EntryTarget::Directory(id) } else { EntryTarget::File(id) };
 
+    // S3 may still serve the old contents of an unfinished file under its present names.
+    let mut needs_object = match record.first_link() {
+        Some(link) if record.unfinished.is_some() => unfinished::is_protected(tx, link, id)?,
+        _ => false,
+    };
+
     // Check that the name is free, or free it. If the inode is an older S3 version of this name,
     // removing the delete markers restores it.
     match path::look(&tx.state, path)? {
@@ -53,6 +59,8 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
         NameLookup::Found(link, occupant @ EntryTarget::File(_))
             if replaces && directory.is_none() =>
         {
+            needs_object |= record.unfinished.is_some()
+                && unfinished::is_protected(tx, &link, occupant.inode())?;
             removal::unlink(tx, &link, occupant, RemovalReason::Replaced, path.parents)?;
         }
         NameLookup::Found(_, EntryTarget::Directory(_))
@@ -113,6 +121,10 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     if let Some(state) = restored_state {
         *record.unfinished = Some(unfinished::after_restore(tx, id, state)?);
     }
+    if needs_object && record.is_withheld() {
+        return Err(BucketRefusal::Unfinished.into());
+    }
+
     inodes::put(tx, id, &record)?;
     if was_nameless {
         class::adopt(tx, id, None)?;

@@ -4,7 +4,9 @@
 
 use super::path::NameLookup;
 use super::{entries, path, policy, removal};
-use crate::inode::{arrival, bucket, description, fence, inodes, mark, quota, trash_move, usage};
+use crate::inode::{
+    arrival, bucket, description, fence, inodes, mark, quota, trash_move, unfinished, usage,
+};
 use crate::record::{EntryTarget, InodePlace, InodeRecord, Link};
 use crate::state::Transaction;
 use crate::table::MetadataError;
@@ -39,6 +41,7 @@ pub fn move_name(tx: &mut Transaction<'_>, request: &MoveName) -> Result<MovedNa
             return Ok(move_reply(id, to, inodes::referred(&tx.state, id)?));
         }
         Some((link, target)) => {
+            check_replacement(tx, id, &link, target)?;
             removal::unlink(tx, &link, target, RemovalReason::Replaced, to.parents)?;
         }
     }
@@ -72,6 +75,8 @@ pub fn exchange(
     check_outside(tx, first_link.directory, second)?;
 
     if first != second {
+        check_replacement(tx, first.inode(), &second_link, second)?;
+        check_replacement(tx, second.inode(), &first_link, first)?;
         policy::detach(tx, first)?;
         policy::detach(tx, second)?;
 
@@ -105,6 +110,18 @@ fn check_outside(
     if is_inside { Err(Refusal::MoveIntoItself.into()) } else { Ok(()) }
 }
 
+/// Refuses to put an unfinished file in the place of an object.
+fn check_replacement(
+    tx: &Transaction<'_>,
+    moved: InodeId,
+    link: &Link,
+    occupant: EntryTarget,
+) -> Result<(), MetadataError> {
+    let hides_object = inodes::referred(&tx.state, moved)?.unfinished.is_some()
+        && unfinished::is_protected(tx, link, occupant.inode())?;
+    if hides_object { Err(BucketRefusal::Unfinished.into()) } else { Ok(()) }
+}
+
 /// Links an inode at the free path `to` instead of `old`, and returns the updated inode.
 ///
 /// The caller must already have removed the entry of `old`.
@@ -120,6 +137,11 @@ fn relink(
         return Err(BucketRefusal::IsBucket.into());
     }
 
+    // The file's other names would lose their old contents too.
+    if record.unfinished.is_some() && record.links() > 1 && unfinished::is_protected(tx, old, id)? {
+        return Err(BucketRefusal::Unfinished.into());
+    }
+
     if record.directory().is_some() {
         arrival::note_move(tx, id)?;
     }
@@ -127,9 +149,6 @@ fn relink(
     bucket::check_move(tx, target, old.directory, new.directory)?;
     if record.directory().is_some() {
         quota::check_moved_links(tx, id, old.directory, new.directory)?;
-    }
-
-    if record.directory().is_some() {
         trash_move::follow_rename(tx, id, old, &new)?;
     }
 

@@ -365,6 +365,7 @@ fn bucket_hint(refusal: &BucketRefusal) -> Option<Advice> {
         BucketRefusal::RemovedBucketsFull => {
             advice!("an administrator can run: {:#}", "purge -r BUCKET")
         }
+        BucketRefusal::Unfinished => super::finish_file(),
         BucketRefusal::NoSuchBucket => advice!("see {}", "s3 bucket list"),
         BucketRefusal::NameTaken => {
             advice!("choose another name; {} turns a directory into a bucket", "s3 bucket adopt")

@@ -280,12 +280,16 @@ impl Predictor<'_> {
         let marks_of = |path: &FilePath| Some(self.tree.delegated(path.start)?.nearest_marked);
         require(from != to && marks_of(from)? == marks_of(to)?)?;
 
-        if self.look_up(to)?.entry.is_some() {
+        let is_taken = self.look_up(to)?.entry.is_some();
+        if is_taken {
             require(*replaces)?;
             self.unlink_file(to, None)?;
         }
 
+        // In a bucket, an unfinished file must not replace an object.
         let file = self.unlink_file(from, *expected)?;
+        require(!is_taken || !*file.is_unfinished)?;
+
         let file = FileInfo { name: to.name.clone(), links: 1, ..file };
         self.link(to, ListEntry::File(file.clone()))?;
         Some(self.finish(ChangeResult::MoveName(MovedName::File(file))))

@@ -4,6 +4,7 @@
 //! has left. Commits are [unfinished](dfs_core::wire::metadata::Commit::is_unfinished) until an
 //! `fsync`, or the last `close` of the last such handle. That call's own commit finishes the file.
 //! A rename or link also finishes a file whose producer in this mount was killed, or has failed.
+//! A producer's own rename over another file counts as its `close`.
 //!
 //! A file in a bucket with versioning is a [`Draft`](super::Draft) instead, which the same calls
 //! publish.

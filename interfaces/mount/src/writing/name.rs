@@ -213,6 +213,9 @@ impl Writing {
             return Err(Errno::XDEV);
         }
         let checked_target = self.names.live.named(&new);
+        if replaces && checked_target.is_some() {
+            finish_own_file(self, &inode, requester.process).await;
+        }
         drop(self.store_before_naming(&inode, requester).await?);
 
         // Lock the replaced file, so that its first commit cannot race with this rename.
@@ -253,6 +256,12 @@ impl Writing {
                 Errno::XDEV
             }
             ClientError::NameExists { .. } if must_be_free => Errno::STALE,
+            // Another machine has just created the target. The next try knows that.
+            ClientError::Refused(Refusal::Bucket(BucketRefusal::Unfinished))
+                if checked_target.is_none() && !inode.state.lock().links().has_several() =>
+            {
+                Errno::STALE
+            }
             error => stale_errno(error),
         })?;
 
@@ -304,8 +313,10 @@ impl Writing {
     ) -> Result<(), Errno> {
         let first = self.names.live.named(&first_name).ok_or(Errno::STALE)?;
         let second = self.names.live.named(&second_name).ok_or(Errno::STALE)?;
-        drop(self.store_before_naming(&first, requester).await?);
-        drop(self.store_before_naming(&second, requester).await?);
+        for inode in [&first, &second] {
+            finish_own_file(self, inode, requester.process).await;
+            drop(self.store_before_naming(inode, requester).await?);
+        }
 
         let expected = Some([first.cluster_id(), second.cluster_id()]);
         let request = ExchangeNames { paths: [first_name.path()?, second_name.path()?], expected };
@@ -351,5 +362,30 @@ impl Writing {
             lock = self.write_back.store_early(inode, lock).await?;
         }
         Ok(lock)
+    }
+}
+
+/// Treats the handles that `process` has opened as closed, before their file replaces another one.
+///
+/// The program declares its file complete, as with `close`. A bucket would refuse an unfinished one.
+async fn finish_own_file(writing: &Writing, inode: &Arc<Inode>, process: u32) {
+    if !inode.has_writers() || inode.is_versioned() {
+        return;
+    }
+
+    let mut files = writing.kernel.open_files();
+    files.retain(|file| {
+        Arc::ptr_eq(&file.inode, inode)
+            && file.opener == process
+            && inode.state.lock().completion().is_producing(file.writer)
+    });
+    if files.iter().any(|file| file.can_map) {
+        // Fetch the modified pages of mappings.
+        writing.kernel.drop_cache(inode).await;
+    }
+
+    let _lock = writing.losses.lock_inode(inode).await;
+    for file in files.iter().filter(|file| file.check().is_ok()) {
+        inode.state.lock().edit().close_file(file.writer);
     }
 }

@@ -204,3 +204,39 @@ fn a_file_that_is_restored_to_its_name_has_its_old_contents_again() {
         }
     }
 }
+
+#[test]
+fn no_new_name_of_an_unfinished_file_takes_the_object_from_a_key() {
+    let mut bucket = Bucket::new();
+    let old = bucket.put_old();
+    let file = bucket.write_part(new_file("pics/new", Expect::Absent, 5));
+    bucket.write_part(new_file("pics/other", Expect::Absent, 5));
+    let over = |from, to| MoveName { replaces: true, ..move_of(from, to) };
+    let refusal = Some(Refusal::Bucket(BucketRefusal::Unfinished));
+
+    bucket.machine.as_admin(|machine| {
+        assert_eq!(machine.once(over("pics/new", "pics/a")).err(), refusal);
+        let link = MakeLink { inode: file.inode, path: path("pics/a"), replaces: true };
+        assert_eq!(machine.once(link).err(), refusal);
+        for names in [["pics/new", "pics/a"], ["pics/a", "pics/new"]] {
+            let exchange = ExchangeNames { paths: names.map(path), expected: None };
+            assert_eq!(machine.once(exchange).err(), refusal);
+        }
+
+        // No object is at stake here.
+        machine.once(over("pics/new", "pics/other")).unwrap();
+        machine.link(old.inode, "pics/b").unwrap();
+    });
+
+    // Both names of a rewritten object keep its old contents.
+    bucket.write_part(rewrite(&old, 3));
+    bucket.machine.as_admin(|machine| {
+        assert_eq!(machine.link(old.inode, "pics/c").err(), refusal);
+        assert_eq!(machine.once(move_of("pics/b", "pics/c")).err(), refusal);
+    });
+    assert_eq!((bucket.size_of("a"), bucket.size_of("b")), (Some(10), Some(10)));
+
+    bucket.finish(&file);
+    bucket.machine.as_admin(|machine| machine.once(over("pics/other", "pics/a"))).unwrap();
+    assert_eq!(bucket.size_of("a"), Some(5));
+}

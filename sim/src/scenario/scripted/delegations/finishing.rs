@@ -6,6 +6,7 @@ use crate::scenario::stage::delegation::rival::{expect_object, share_as_bucket};
 use crate::workload::mount::Access;
 use crate::workload::mount::Call::{Close, Idle, Open, Sync, Truncate, Write};
 use dfs_core::wire::metadata::DelegationMode;
+use dfs_mount::Errno;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     let pair = in_both_modes(
@@ -47,6 +48,16 @@ async fn unfinished_files(stage: &Stage<'_>, mode: DelegationMode) {
     expect_object(stage, &bucket, "/d1/g", None).await;
     stage.execute(&mut writer, [Close(1)]).await;
     expect_object(stage, &bucket, "/d1/g", Some("moved")).await;
+
+    // Only its writer can move an unfinished file over an object, and thereby finishes it.
+    stage.execute(&mut writer, [open("/d1/f", Access::EXCLUSIVE), put(0, "next"), Idle]).await;
+    for other in [&mut peer, &mut writer.spawn()] {
+        stage.expect_error(other, [rename("/d1/f", "/d1/g")], Errno::BUSY).await;
+    }
+    expect_object(stage, &bucket, "/d1/g", Some("moved")).await;
+    stage.execute(&mut writer, [rename("/d1/f", "/d1/g")]).await;
+    expect_object(stage, &bucket, "/d1/g", Some("next")).await;
+    stage.execute(&mut writer, [Close(1)]).await;
 
     // An empty file is an object once it is closed.
     stage.execute(&mut writer, [open("/d1/empty", Access::EXCLUSIVE), Close(1)]).await;

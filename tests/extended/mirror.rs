@@ -34,7 +34,8 @@ const ROOT: &str = "projects";
 /// The user as which the target reads the source.
 const USER: &str = "other-site";
 /// Limits with small pieces, so that a file of a few hundred kilobytes needs several commits.
-const LIMITS: RoundLimits = RoundLimits { piece_bytes: 100_000, differences_bytes: usize::MAX };
+const LIMITS: RoundLimits =
+    RoundLimits { piece_bytes: 100_000, differences_bytes: usize::MAX, remembered_files: 1000 };
 
 /// Returns the full name of a path below [`ROOT`].
 fn name(text: &str) -> FileName {
@@ -660,6 +661,11 @@ async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_th
     target.mirror_and_check(&source, LIMITS).await;
     let verdict = AdvanceMirror { directory, step: RoundStep::Verified(1) };
     ask_once(&target.cluster, &target.user.identity().name, None, verdict).await;
+    let weekly = RoundProgress::default();
+    target.mirror().verify_only(&source.user, ComparedBytes::Sample, &weekly).await.unwrap();
+    assert!(weekly.bytes.into_inner() < 4 << 20);
+    assert_eq!(target.role().await.verified.unwrap().differences, 1);
+
     let progress = RoundProgress::default();
     target.mirror().verify(&source.user, ComparedBytes::Sample, &progress).await.unwrap();
     assert!(progress.bytes.into_inner() > 2 << 20);

@@ -130,6 +130,7 @@ impl MirroredSites {
         let limits = RoundLimits {
             piece_bytes: [30_000, 400_000][random.index(2)],
             differences_bytes: [0, 2000, usize::MAX, usize::MAX][random.index(4)],
+            ..RoundLimits::default()
         };
         let pace = MirrorPace {
             interval: Duration::from_secs(random.within(1..=8)),

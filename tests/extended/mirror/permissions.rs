@@ -142,7 +142,9 @@ async fn no_step_of_a_round_shows_bytes_to_a_user_whom_the_source_keeps_out() {
 
     // The round sends further requests only while it is polled, so this sees each of its steps.
     let progress = RoundProgress::default();
-    let mut round = pin!(target.run(&source, LIMITS, &progress));
+    // It can remember only one of the two copies that must stay closed until its end.
+    let limits = RoundLimits { remembered_files: 1, ..LIMITS };
+    let mut round = pin!(target.run(&source, limits, &progress));
     while round.as_mut().now_or_never().map(Result::unwrap).is_none() {
         assert_eq!(target.exposed_secrets().await, [""; 0]);
     }

@@ -173,6 +173,7 @@ impl Walk<'_> {
         // The copy then stays closed until the walk has removed that name or protected its path.
         let has_new_access = has_new_bytes || !has_equal_permissions(&known_file.copy, goal.info);
         let must_close = goal.surroundings.is_private
+            && !self.are_names_final
             && has_new_access
             && (known_file.copy.links > 1 || !self.was_in(known_file, directory).await?);
 
@@ -194,7 +195,10 @@ impl Walk<'_> {
 
         if must_close {
             let original = Revision { inode: goal.info.inode, ..self.plan.goal_root };
-            self.closed_files.lock().await.insert(inode, original);
+            let mut closed_files = self.closed_files.lock().await;
+            if closed_files.len() < self.limits.remembered_files {
+                closed_files.insert(inode, original);
+            }
         } else {
             self.write_attributes(&live_file, goal).await?;
         }

@@ -272,12 +272,15 @@ async fn put_back_one(tree: &Tree, inode: InodeId, name: FileName) -> Result<(),
 
 /// Returns a directory's parent and name, or `None` if it was removed.
 async fn current_path(tree: &Tree, inode: InodeId) -> Result<Option<FilePath>, ClientError> {
-    let Some(ListEntry::Directory(DirectoryInfo { parent, name, .. })) =
-        tree.find(FileTarget::Inode(inode)).await?
-    else {
-        return Ok(None);
-    };
-    Ok(Some(FilePath::in_directory(parent, FileName::new(name.base())?)))
+    match tree.find(FileTarget::Inode(inode)).await? {
+        Some(ListEntry::Directory(directory)) => path_of(&directory).map(Some),
+        _ => Ok(None),
+    }
+}
+
+/// Returns a directory's parent and name.
+pub(super) fn path_of(directory: &DirectoryInfo) -> Result<FilePath, ClientError> {
+    Ok(FilePath::in_directory(directory.parent, FileName::new(directory.name.base())?))
 }
 
 impl Mirrors {

@@ -34,10 +34,13 @@ pub(super) struct SplitLinks {
 
 impl SplitLinks {
     /// Adds a name of `original` in the directory at `prefix`, which is in `region`.
-    pub fn add(&mut self, prefix: &[u8], original: &FileInfo, region: &Region) {
+    ///
+    /// Beyond `files_max` files, it assumes a split. The next verification corrects that.
+    pub fn add(&mut self, prefix: &[u8], original: &FileInfo, region: &Region, files_max: usize) {
         if self.first_name.is_none()
             && (region.has_versioning
-                || *self.regions.entry(original.inode).or_insert(region.root) != region.root)
+                || *self.regions.entry(original.inode).or_insert(region.root) != region.root
+                || self.regions.len() > files_max)
         {
             self.first_name = Some(NameBytes::concat(&[prefix, original.name.as_bytes()]));
         }

@@ -47,11 +47,17 @@ pub struct RoundLimits {
     pub piece_bytes: u64,
     /// The memory limit for a snapshot diff. Beyond it, the round compares all names instead.
     pub differences_bytes: usize,
+    /// The most files that a round remembers for one purpose, such as to open them at its end.
+    pub remembered_files: usize,
 }
 
 impl Default for RoundLimits {
     fn default() -> RoundLimits {
-        RoundLimits { piece_bytes: 256 << 20, differences_bytes: 64 << 20 }
+        RoundLimits {
+            piece_bytes: 256 << 20,
+            differences_bytes: 64 << 20,
+            remembered_files: 1 << 20,
+        }
     }
 }
 

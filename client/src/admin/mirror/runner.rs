@@ -323,16 +323,13 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         describe: DescribeMirrorError,
     ) {
         let last_verification = target.verified.map_or(target.added, |verdict| verdict.time);
-        // Known differences wait for an administrator. Checking them would read all bytes, and
-        // stop the rounds meanwhile.
-        let has_differences = target.verified.is_some_and(|verdict| verdict.differences > 0);
-
-        if has_differences || status.now.since(last_verification) < self.verification_interval {
+        if status.now.since(last_verification) < self.verification_interval {
             // A verification completed, so any earlier failure is obsolete.
             retry.verification_failure = None;
         } else if retry.verification_due <= Instant::now() {
+            // Do not read all bytes to check known differences: rounds would wait meanwhile.
             let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
-                mirrors.verify(source, ComparedBytes::Sample, progress).await
+                mirrors.verify_only(source, ComparedBytes::Sample, progress).await
             };
             let outcome = self
                 .perform(status, RunnerClaim::IfFree, MirrorJob::Verification, |_| (), verify)

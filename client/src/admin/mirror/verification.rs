@@ -166,11 +166,28 @@ impl Mirrors {
         bytes: ComparedBytes,
         progress: &RoundProgress,
     ) -> Result<MirrorVerification, MirrorError> {
+        let verdict = self.role().await?.verified;
+        let has_differences = verdict.is_some_and(|verdict| verdict.differences > 0);
+        let bytes = if has_differences { ComparedBytes::All } else { bytes };
+        Box::pin(self.verify_only(source, bytes, progress)).await
+    }
+
+    /// Like [`Self::verify`], but compares no more than `bytes`.
+    ///
+    /// A sample can miss known differences, so it never lowers their recorded number.
+    pub async fn verify_only(
+        &self,
+        source: &Client,
+        bytes: ComparedBytes,
+        progress: &RoundProgress,
+    ) -> Result<MirrorVerification, MirrorError> {
         let status = self.show().await?;
         let role = status.target().ok_or(MirrorRefusal::NotTarget)?;
         let checkpoint = role.checkpoint.ok_or(MirrorRefusal::NoCheckpoint)?;
-        let has_differences = role.verified.is_some_and(|verdict| verdict.differences > 0);
-        let bytes = if has_differences { ComparedBytes::All } else { bytes };
+        let known_differences = match bytes {
+            ComparedBytes::Sample => role.verified.map_or(0, |verdict| verdict.differences),
+            ComparedBytes::All => 0,
+        };
 
         let compare = async {
             let snapshots = source_snapshots(source, role).await?;
@@ -201,7 +218,7 @@ impl Mirrors {
         record_split_links(&self.0.tree, status.place.root, verification.split_links > 0).await?;
         let request = AdvanceMirror {
             directory: self.0.target(),
-            step: RoundStep::Verified(verification.differences),
+            step: RoundStep::Verified(verification.differences.max(known_differences)),
         };
         self.0.tree.ask_once(request, Subject::Cluster).await?;
         Ok(verification)

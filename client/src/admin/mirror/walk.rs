@@ -94,6 +94,8 @@ pub(super) struct Walk<'p> {
     split_links: Mutex<SplitLinks>,
     /// The copies that get their attributes after the last pass, and their originals in the goal.
     pub closed_files: Mutex<BTreeMap<InodeId, Revision>>,
+    /// True once all names are in place, so that no further copy needs to be closed.
+    pub are_names_final: bool,
     /// In a second pass, the source files whose [other names](super::links) the walk searches for.
     sought_files: Option<BTreeSet<InodeId>>,
     /// Serializes moves, so that a directory keeps its name between its lookup and its move.
@@ -175,6 +177,7 @@ impl<'p> Walk<'p> {
             pending_links: Mutex::default(),
             split_links: Mutex::default(),
             closed_files: Mutex::default(),
+            are_names_final: false,
             sought_files: None,
             move_lock: Mutex::default(),
             link_locks: std::array::from_fn(|_| Mutex::default()),
@@ -196,6 +199,12 @@ impl<'p> Walk<'p> {
 
         self.split_links.get_mut().report(&self.target, self.plan.target_root).await?;
 
+        // Another pass finds the closed copies that were too many to remember.
+        if self.closed_files.get_mut().len() >= self.limits.remembered_files {
+            self.sought_files = None;
+            self.are_names_final = true;
+            Box::pin(self.visit_tree()).await?;
+        }
         self.open_closed_files().await?;
 
         // Finish inner regions first, because a deletion there can change the enclosing one.

@@ -4,6 +4,7 @@
 //! a second name there, and keeps its own until it is replaced.
 
 use super::{DELETED_AT_ONCE, Walk, first_page, is_directory, name_of};
+use crate::admin::mirror::directories::path_of;
 use crate::admin::mirror::permissions::closing;
 use crate::admin::mirror::region::{Region, is_versioned_bucket, move_without_versions};
 use crate::admin::mirror::{MirrorError, set_mirrored_attributes};
@@ -12,7 +13,6 @@ use dfs_core::limit::LINKS_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{IfExists, IfNotEmpty};
 use dfs_core::types::id::InodeId;
-use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{DirectoryInfo, FilePath, FileTarget, ListEntry, MoveName};
 
 impl Walk<'_> {
@@ -153,8 +153,7 @@ impl Walk<'_> {
             set_mirrored_attributes(&self.target, request).await?;
         }
 
-        let name = FileName::new(copy.name.base()).map_err(ClientError::from)?;
-        let from = FilePath::in_directory(copy.parent, name);
+        let from = path_of(&copy)?;
         self.rename(region, MoveName { from, to, replaces: false, expected: Some(inode) }).await?;
         Ok(copy)
     }

@@ -100,7 +100,8 @@ impl Walk<'_> {
                 if info.links > 1
                     && (region.has_versioning || !self.nested_roots().await?.is_empty())
                 {
-                    self.split_links.lock().await.add(&parent.path, &info, region);
+                    let files_max = self.limits.remembered_files;
+                    self.split_links.lock().await.add(&parent.path, &info, region, files_max);
                 }
 
                 let known_file = known_entry.and_then(KnownEntry::into_file);

@@ -8,7 +8,7 @@
 //! If a read seems to be stuck, the client *rescues* it: it reads another replica regardless of the
 //! budget. But reads also look stuck when the client's own link is congested, and each rescue adds
 //! to the congestion. So only one chunk is rescued at a time, unless other reads show that the link
-//! is free.
+//! is free. A pause follows each rescue, or its traffic would keep the other reads looking stuck.
 
 use dfs_core::limit::{
     EXTRA_READS_BURST, EXTRA_READS_PERMILLE, READ_STILL_MAX_MS, READ_STILL_MIN_MS,
@@ -17,6 +17,7 @@ use dfs_transport::lock::Mutex;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
+use tokio::time::Instant;
 
 /// Maximum number of recent reads whose durations are kept.
 const SAMPLES_MAX: usize = 64;
@@ -36,6 +37,8 @@ const THROUGHPUT_BYTES_MIN: u32 = 256 * 1024;
 const STALL_FACTOR: u32 = 2;
 /// A read is late if the transfer of its bytes takes this many times the median of recent reads.
 const TRANSFER_FACTOR: u32 = 4;
+/// The pause after a rescue lasts twice as long as the rescue, but at most this long.
+const RESCUE_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The cost of one hedged read. The budget counts thousandths of a read.
 const ONE_READ: u32 = 1000;
 const MEBIBYTE: f64 = 1024.0 * 1024.0;
@@ -77,11 +80,23 @@ pub(crate) struct ReadPatience {
 pub(crate) struct HedgePolicy {
     recent: Mutex<RecentReads>,
     /// Held while one chunk's stuck reads get an extra read beyond the hedging budget.
-    rescuing: tokio::sync::Mutex<()>,
+    ///
+    /// It has the end of the pause after the last rescue.
+    rescuing: tokio::sync::Mutex<Option<Instant>>,
 }
 
 /// The exclusive right to add a read for a stuck chunk while the client's link may be congested.
-pub(crate) type RescueTurn<'a> = MutexGuard<'a, ()>;
+pub(crate) struct RescueTurn<'a> {
+    paused_until: MutexGuard<'a, Option<Instant>>,
+    started_at: Instant,
+}
+
+impl Drop for RescueTurn<'_> {
+    fn drop(&mut self) {
+        let pause = (2 * self.started_at.elapsed()).min(RESCUE_PAUSE_MAX);
+        *self.paused_until = Some(Instant::now() + pause);
+    }
+}
 
 #[derive(Debug)]
 struct RecentReads {
@@ -149,9 +164,11 @@ impl HedgePolicy {
         true
     }
 
-    /// Takes the right to add a read for a stuck chunk. Returns `None` while another chunk has it.
+    /// Takes the right to add a read for a stuck chunk. Returns `None` if it is not free yet.
     pub(crate) fn rescue_turn(&self) -> Option<RescueTurn<'_>> {
-        self.rescuing.try_lock().ok()
+        let started_at = Instant::now();
+        let paused_until = self.rescuing.try_lock().ok()?;
+        (*paused_until <= Some(started_at)).then(|| RescueTurn { paused_until, started_at })
     }
 }
 

@@ -97,7 +97,7 @@ async fn narrow_small_files(stage: &Stage<'_>) {
 
     // The downloads need 16 s. Reads that queue on the link look stuck. The client may repeat one
     // at a time, but reading all three replicas would take 48 s.
-    stage.read_flood("small/0", 32).within(seconds(40)).await;
+    stage.read_flood("small/0", 32).within(seconds(30)).await;
 }
 
 /// Checks that an upload waits for storage nodes with 1 Mbit/s links, instead of replacing them.

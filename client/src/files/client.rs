@@ -44,6 +44,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::AsyncRead;
 
 /// A handle for reading and writing the files of one cluster.
@@ -166,6 +167,15 @@ impl Client {
         let client = Client::with_context(context);
         let holder = LeaseHolder::new(client.tree.clone(), state);
         (client, holder)
+    }
+
+    /// Returns a client with another [`ClientSettings::operation_timeout`].
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Client {
+        let mut context = ClientContext::clone(&self.context);
+        context.settings.operation_timeout = timeout;
+        context.leader.settings.operation_timeout = timeout;
+        Client::with_context(context)
     }
 
     /// Returns a client that resolves the name in `DIRECTORY/.snapshots/NAME` only once.

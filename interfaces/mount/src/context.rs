@@ -61,7 +61,7 @@ impl Context {
         settings: MountSettings,
         lease_bytes: usize,
     ) -> Context {
-        let (client, leases) = client.with_leases(lease_bytes);
+        let (client, leases) = client.with_timeout(settings.timeout).with_leases(lease_bytes);
         Context {
             world: world.clone(),
             queue: leases.change_queue(settings.delegations),

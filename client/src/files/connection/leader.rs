@@ -48,7 +48,7 @@ type SpaceWaitHook = fn(&Refusal);
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderClient {
     leader: Arc<MetadataLeader>,
-    settings: ClientSettings,
+    pub(crate) settings: ClientSettings,
     scope: Scope,
     endpoint: Endpoint,
     time: Arc<TimeCache>,

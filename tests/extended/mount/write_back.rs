@@ -81,8 +81,7 @@ fn a_full_cluster_is_reported_and_writes_work_again_when_there_is_space() {
 #[test]
 fn stalled_writes_do_not_hold_up_other_files() {
     needs!("perl");
-    // Under a delegation, `mkdir` would wait for the queued changes in its directory.
-    let mount = Mounted::new(Cluster::start(1, 1), &["--buffer-size", "32MiB", "--dirsync"]);
+    let mount = Mounted::new(Cluster::start(1, 1), &["--buffer-size", "32MiB"]);
     mount.cluster.launcher(&["kill", "storage-1"]);
 
     // The forked child closes the file when it exits, which starts a write-back. That blocks

@@ -1,7 +1,7 @@
 //! Shows a mount its own deferred changes, on top of the cluster's state.
 
 use super::prediction::{self, KnownTree, PredictedInode, Prediction};
-use crate::model::{Change, ChangeResult, FileInfo, ListEntry};
+use crate::model::{Change, ChangeResult, EntryKind, FileInfo, ListEntry};
 use crate::types::id::{CommitNumber, InodeId, Revision};
 use crate::types::name::{FileName, NameBytes};
 use crate::types::time::FileTime;
@@ -105,6 +105,18 @@ impl Overlay {
             let entry = self.inodes.top_mut(directory).and_then(|top| top.found.entry.as_mut());
             if let Some(ListEntry::Directory(directory)) = entry {
                 directory.changed = directory.changed.max(prediction.time);
+                directory.attributes.modified = directory.changed;
+            }
+        }
+    }
+
+    /// Counts a name that a direct change has added to a directory, ahead of the changes in it.
+    pub fn count_name(&mut self, directory: InodeId, kind: EntryKind, time: FileTime) {
+        for inode in self.inodes.values_mut(&directory) {
+            if let Some(ListEntry::Directory(directory)) = &mut inode.found.entry {
+                directory.entries += 1;
+                directory.subdirectories += u64::from(kind == EntryKind::Directory);
+                directory.changed = directory.changed.next_change(time);
                 directory.attributes.modified = directory.changed;
             }
         }

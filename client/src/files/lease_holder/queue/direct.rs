@@ -3,6 +3,9 @@
 //! The caller's own task sends a direct change, together with its subqueue's queued changes if it
 //! can. If that batch does not decide the change, it is sent again alone. So a subqueue never waits
 //! for a foreign delegation, or for a retry, on behalf of a direct change.
+//!
+//! A new name needs no storage node. So by default it does not wait for the uploads of other
+//! programs that only use the same directory.
 
 use super::ChangeQueue;
 use super::batch::{RunningBatch, TrailingChange};
@@ -16,12 +19,15 @@ use crate::files::tree::Tree;
 use dfs_core::lease::delegation::{BATCH_BYTES_MAX, ChangeScope, DirectId, SubqueueId};
 use dfs_core::lease::read_lease::LeaseCache;
 use dfs_core::limit::REQUESTED_DIRECTORIES_MAX;
+use dfs_core::model::EntryKind;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    BatchedChange, CachedItem, Change, ChangeResult, FileTarget, ListEntry, Once,
+    BatchedChange, CachedItem, Change, ChangeResult, CommitTarget, Expect, FileTarget, ListEntry,
+    Once,
 };
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,16 +78,23 @@ impl ClientContext {
         let mut direct = Box::new(DirectChange::begin(&queue, &description, position.subqueue));
         position.earlier_changes.check()?;
 
-        if let Some(result) = Box::pin(direct.send_in_batch(subject)).await? {
+        let reply = if let Some(result) = Box::pin(direct.send_in_batch(subject)).await? {
             let reply = <Once<R>>::reply_from(result);
-            return reply.ok_or(ClientError::InvalidReply("it answers a different kind of change"));
-        }
+            reply.ok_or(ClientError::InvalidReply("it answers a different kind of change"))
+        } else {
+            Box::pin(direct.wait_for_all()).await?;
+            direct.is_undecided = true;
+            let reply = self.leader.ask_with_intent(request, &description, subject).await;
+            direct.is_undecided =
+                reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable);
+            reply
+        };
 
-        Box::pin(direct.wait_for_all()).await?;
-        direct.is_undecided = true;
-        let reply = self.leader.ask_with_intent(request, &description, subject).await;
-        direct.is_undecided =
-            reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable);
+        // The changes that this one has passed still show their prediction of the directory.
+        if let Some((directory, kind)) = new_name(&description).filter(|_| reply.is_ok()) {
+            let time = description.key.time;
+            queue.holder().with_queue(|state, _| state.overlay.count_name(directory, kind, time));
+        }
         reply
     }
 
@@ -126,7 +139,14 @@ impl<'c> DirectChange<'c> {
 
             let is_write_back = state.subqueues.is_write_back();
             let is_own = |item: &QueueItem| Some(item.subqueue) == subqueue;
-            let overlaps = |item: &QueueItem| !is_own(item) && scope.excludes(&item.scope);
+            let may_pass = !is_write_back && !scope.is_unbounded && new_name(description).is_some();
+            let uploading = state.subqueues.awaiting_upload().filter(|_| may_pass);
+            let passed_subqueues: BTreeSet<_> = uploading.map(|item| item.subqueue).collect();
+            let overlaps = |item: &QueueItem| match item.subqueue {
+                _ if is_own(item) => false,
+                other if passed_subqueues.contains(&other) => scope.conflicts_with(&item.scope),
+                _ => scope.excludes(&item.scope),
+            };
             let is_required =
                 |item: &QueueItem| (is_write_back && is_own(item)) || scope.builds_on(&item.scope);
 
@@ -217,6 +237,21 @@ impl Drop for DirectChange<'_> {
         });
         self.queue.shared().progress.notify_waiters();
     }
+}
+
+/// Returns the directory and the kind of entry if a change does nothing but add a name.
+fn new_name(description: &ChangeDescription) -> Option<(InodeId, EntryKind)> {
+    let (path, kind) = match description.change.as_ref()? {
+        Change::MakeDirectory { request, .. } if request.is_exclusive => {
+            (&request.path, EntryKind::Directory)
+        }
+        Change::Commit(commit) if commit.expect == Expect::Absent => match &commit.target {
+            CommitTarget::Path(path, _) => (path, EntryKind::File),
+            _ => return None,
+        },
+        _ => return None,
+    };
+    (!path.name.as_bytes().contains(&b'/')).then_some((path.start, kind))
 }
 
 /// Returns the names and inodes that a direct change may touch.

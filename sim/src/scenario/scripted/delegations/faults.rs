@@ -16,7 +16,7 @@ use crate::workload::mount::{Access, Call, LockCall, Program};
 use dfs_core::limit::{BURST_REST, READ_LEASE_TERM, STOP_AFTER_REPORT};
 use dfs_core::wire::metadata::DelegationMode::{self, WriteBack};
 use dfs_core::wire::metadata::Quota;
-use dfs_mount::Errno;
+use dfs_mount::{AttributeRequest, Errno, NewTime};
 use tokio::time::{Instant, sleep};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -112,7 +112,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     let default_only = scripted("delegation-lock-file-fails", 1, 3, lock_file_fails)
         .shows("An exclusive create that has failed does not leave its lock file later.");
 
-    pairs.into_iter().flatten().chain([write_back_only, default_only]).collect()
+    let passing = scripted("delegation-names-pass-uploads", 1, 3, names_pass_uploads)
+        .shows("A new name does not wait for another program's bytes that cannot be stored.");
+
+    pairs.into_iter().flatten().chain([write_back_only, default_only, passing]).collect()
 }
 
 /// Returns a stage whose steps may wait for one revocation.
@@ -439,4 +442,29 @@ async fn stops(stage: &Stage<'_>) {
         stage.expect_names(program, "/d2", &["later"]).await;
     }
     stage.stop_mount(holder, Losses::Reported).await;
+}
+
+async fn names_pass_uploads(stage: &Stage<'_>) {
+    let [mut holder, mut peer] = start(stage, DelegationMode::NewFiles).await;
+    let mut neighbour = holder.spawn();
+    stage.delegate(&mut holder, &["/d1"]).await;
+
+    // Setting the time queues the file's bytes together with its name.
+    stage.inject(Unplug, AllStorage).await;
+    let calls = [Call::Open(1, "/d1/f".into(), Access::CREATE), Call::Write(1, 0, NEW.into())];
+    stage.execute(&mut holder, calls).await;
+    let request = AttributeRequest { modified: Some(NewTime::Now), ..Default::default() };
+    holder.set_attributes(1, request).await.expect("the change is queued");
+    stage.expect_queued(&holder, 1..).await;
+
+    let before = stage.stat_in_mount(&neighbour, "/d1").await;
+    let calls = [Call::MakeDirectory("/d1/d".into()), create(2, "/d1/lock"), Call::Close(2)];
+    stage.within(PROMPTLY).execute(&mut neighbour, calls).await;
+    stage.expect_queued(&holder, 1..).await;
+    let after = stage.stat_in_mount(&neighbour, "/d1").await;
+    assert!(after.links == before.links + 1 && after.modified > before.modified);
+
+    stage.recover(AllStorage).await;
+    stage.execute(&mut holder, [Call::Close(1)]).await;
+    stage.expect_text(&mut peer, read("/d1/f"), NEW).await;
 }

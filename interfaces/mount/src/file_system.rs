@@ -6,6 +6,8 @@ mod direct_write;
 mod lock;
 mod root;
 
+pub(crate) use content::has_drafts_below;
+
 use crate::entry_name::EntryName;
 use crate::error::MountError;
 use crate::inode::Inode;
@@ -19,7 +21,7 @@ use crate::settings::MountSettings;
 use crate::state::Author;
 use crate::state::permissions::ROOT_USER;
 use crate::volume::{Supervision, Volume};
-use crate::writing::{Durability, Requester};
+use crate::writing::{Durability, Requester, StoreCause};
 use bytes::Bytes;
 use dfs_client::mount_point::MountStatus;
 use dfs_client::{Client, Right, SubqueueId, World};
@@ -805,7 +807,7 @@ impl FileSystem {
             let _ = Box::pin(self.volume.reading.raise_kernel_size(&inode, inode.size())).await;
         }
         if truncates && flags & libc::O_DSYNC != 0 && !file.inode.is_versioned() {
-            self.volume.writing.synchronise_truncation(&file).await?;
+            self.volume.writing.store_durably(&file, StoreCause::Open).await?;
         }
         Ok(self.volume.kernel.register_handle(file, self.caller))
     }

@@ -181,10 +181,31 @@ pub trait ProcessTree: Send + Sync {
         false
     }
 
-    /// Returns false if a thread waits in a system call that is certainly no rename.
+    /// Returns the system call in which a thread waits, or `None` while the thread is running.
     ///
-    /// Returns `None` while the thread is running. The call may block.
-    fn may_be_renaming(&self, thread: u32) -> Option<bool>;
+    /// The call may block.
+    fn system_call(&self, thread: u32) -> Option<SystemCall>;
+}
+
+/// The kind of system call that has caused a request. FUSE does not report it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SystemCall {
+    /// rename(2), or one of its variants.
+    Rename,
+    /// ftruncate(2).
+    Truncate,
+    /// A call that writes to a file, or submits writes.
+    Write,
+    /// No rename. In a 32-bit program, it can be a truncation or a write.
+    Other,
+    /// Any call, or none.
+    Unknown,
+}
+
+impl SystemCall {
+    pub(crate) fn may_be_rename(self) -> bool {
+        matches!(self, SystemCall::Rename | SystemCall::Unknown)
+    }
 }
 
 /// The changes that chmod(2), chown(2), truncate(2) or utimensat(2) requests.

@@ -19,7 +19,7 @@ pub use open_file::{OpenFile, Prefetch};
 use crate::context::Context;
 use crate::inode::Inode;
 use crate::interface::{
-    Caller, CloseKind, FileClose, HandleNumber, KernelCache, Opened, ProcessTree,
+    Caller, CloseKind, FileClose, HandleNumber, KernelCache, Opened, ProcessTree, SystemCall,
 };
 use crate::limit::{CACHE_TIME, ROUND_PAUSE_PER_FILE, SYSTEM_CALL_PAUSE, SYSTEM_CALL_WAIT_MAX};
 use crate::state::permissions::Credentials;
@@ -49,7 +49,7 @@ pub struct Kernel {
     unhandled_replies: Mutex<UnhandledReplies>,
     /// Held during [`Kernel::fence_old_replies`].
     fence_turn: tokio::sync::Mutex<()>,
-    /// Bounds the requests that wait in [`Kernel::update_cache`].
+    /// Bounds the requests that wait in [`Kernel::update_cache_after_write`].
     cache_updates: Semaphore,
 }
 
@@ -95,7 +95,11 @@ impl Kernel {
     /// Linux reports each `close` of a duplicated descriptor alike. For the redirection `>`, a shell
     /// closes one before the first write, and each of its children closes one too.
     pub async fn classify_close(&self, file: &OpenFile, closer: u32) -> CloseKind {
-        let Some(processes) = self.processes.get().cloned() else { return CloseKind::Last };
+        let can_finish =
+            file.inode.is_draft() || file.inode.state.lock().completion().is_producing(file.writer);
+        let Some(processes) = self.processes.get().filter(|_| can_finish).cloned() else {
+            return CloseKind::Last;
+        };
         let is_empty = file.inode.size() == 0;
         let close = FileClose {
             inode: file.inode.number(),
@@ -124,22 +128,24 @@ impl Kernel {
         matches!(scope.timeout(CACHE_TIME, check).await, Ok(Ok(true)))
     }
 
-    /// Returns false if a thread that waits for a reply is certainly not in a rename.
-    pub async fn may_be_renaming(&self, thread: u32) -> bool {
-        let Some(processes) = self.processes.get().filter(|_| thread != 0) else { return true };
+    /// Returns the system call in which a thread waits for a reply.
+    pub async fn system_call(&self, thread: u32) -> SystemCall {
+        let Some(processes) = self.processes.get().filter(|_| thread != 0) else {
+            return SystemCall::Unknown;
+        };
         let scope = &self.context.world.scope;
 
         let check = async {
             loop {
                 let processes = Arc::clone(processes);
-                match scope.blocking(move || processes.may_be_renaming(thread)).await {
-                    Ok(Some(may_be_renaming)) => return may_be_renaming,
+                match scope.blocking(move || processes.system_call(thread)).await {
+                    Ok(Some(call)) => return call,
                     Ok(None) => tokio::time::sleep(SYSTEM_CALL_PAUSE).await,
-                    Err(_) => return true,
+                    Err(_) => return SystemCall::Unknown,
                 }
             }
         };
-        scope.timeout(SYSTEM_CALL_WAIT_MAX, check).await.unwrap_or(true)
+        scope.timeout(SYSTEM_CALL_WAIT_MAX, check).await.unwrap_or(SystemCall::Unknown)
     }
 
     /// Assigns a handle to an open file, and returns the reply for the kernel.

@@ -40,6 +40,7 @@ mod write_report;
 mod written_bytes;
 
 pub use deferral::{Durability, Requester};
+pub use handle::StoreCause;
 pub use part_source::PartSource;
 pub use write::check_size;
 pub use written_bytes::WrittenBytes;

@@ -1,5 +1,6 @@
 //! Tests a mount of a bucket.
 
+use dfs_tests::cluster::Cluster;
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
 use dfs_tests::s3::S3;
@@ -79,6 +80,7 @@ fn s3_shows_a_file_only_after_its_program_has_finished_it() {
     }
 }
 
+/// A slow `close` does not delay the writer's death, so the file may be finished just afterwards.
 #[test]
 fn a_killed_writer_leaves_an_ordinary_file_outside_of_buckets() {
     needs!();
@@ -86,7 +88,26 @@ fn a_killed_writer_leaves_an_ordinary_file_outside_of_buckets() {
 
     mounted.run(
         r#"sh -c 'exec > log; echo line; kill $$' || true
-        is line cat log; report=$($DFS stat $PREFIX/log); [[ $report != *unfinished* ]]"#,
+        is_finished() { report=$($DFS stat $PREFIX/log) && [[ $report != *unfinished* ]]; }
+        soon is_finished; is line cat log"#,
+    );
+}
+
+/// The mount replies to a dying program's `close` early if the cluster is slow.
+#[test]
+fn a_writer_that_is_killed_during_an_outage_leaves_an_ordinary_file_too() {
+    needs!();
+    let mounted = Mounted::new(Cluster::start(1, 1), &[]);
+    let mut writer = mounted.writer("log", b"line\n");
+
+    mounted.cluster.launcher(&["kill", "metadata-1"]);
+    mounted.run(&format!("kill {}", writer.id()));
+    writer.wait().unwrap();
+    mounted.cluster.launcher(&["restart", "metadata-1"]);
+
+    mounted.run(
+        r#"is_finished() { report=$($DFS stat $PREFIX/log) && [[ $report != *unfinished* ]]; }
+        soon is_finished; is line cat log"#,
     );
 }
 

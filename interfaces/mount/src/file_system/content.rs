@@ -1,10 +1,10 @@
 //! Handles the kernel's requests on open files.
 
 use super::FileSystem;
-use crate::interface::{HandleNumber, WriteOrigin};
+use crate::interface::{CloseKind, HandleNumber, InodeNumber, WriteOrigin};
 use crate::limit::{COPIED_BYTES_MAX, SPARSE_COPY_BYTES_MAX, SPARSE_READ_BYTES};
 use crate::state::Author;
-use crate::writing::{WrittenBytes, check_size};
+use crate::writing::{StoreCause, WrittenBytes, check_size};
 use bytes::Bytes;
 use dfs_client::SpanKind;
 use dfs_core::types::range::FileSpan;
@@ -82,9 +82,10 @@ impl FileSystem {
         // The kernel sends no fsync after a queued direct write, and leaves the pages of a direct
         // handle alone. For cached writes, it takes care of both.
         if file.direct_flags(origin).is_some_and(|flags| flags & libc::O_DSYNC != 0) {
-            self.volume.writing.synchronise(&file).await.inspect_err(record_failure)?;
+            let storing = self.volume.writing.store_durably(&file, StoreCause::Write);
+            storing.await.inspect_err(record_failure)?;
         } else if file.is_direct && origin != WriteOrigin::Mapping {
-            self.volume.kernel.update_cache(&file).await;
+            self.volume.kernel.update_cache_after_write(&file).await;
         }
 
         Ok(())
@@ -202,12 +203,20 @@ impl FileSystem {
     /// `owner` identifies the process, as in [`LockRequest::owner`](crate::LockRequest::owner).
     pub async fn flush(&self, handle: HandleNumber, owner: u64) -> Result<(), Errno> {
         let file = self.volume.kernel.file(handle)?;
-        self.volume.locks.unlock_process(&file, owner).await?;
-
         if !file.is_writer {
-            return Ok(());
+            return self.volume.locks.unlock_process(&file, owner).await;
         }
-        self.volume.writing.flush(&file, self.caller.thread).await.inspect_err(|error| {
+
+        // Only a fatal signal cancels this request, and one stays pending while its process exits.
+        let set_killed = |is_killed| file.is_closer_killed.store(is_killed, Ordering::Relaxed);
+        set_killed(true);
+        self.volume.locks.unlock_process(&file, owner).await.inspect_err(|_| set_killed(false))?;
+        let kind = self.volume.kernel.classify_close(&file, self.caller.thread).await;
+        set_killed(kind == CloseKind::Killed);
+
+        let outcome = self.volume.writing.flush(&file, kind, self.caller.thread).await;
+        set_killed(false);
+        outcome.inspect_err(|error| {
             self.volume.locks.handle_failure(self.caller.process, handle, &file, *error)
         })
     }
@@ -227,6 +236,13 @@ impl FileSystem {
         })
         .await
     }
+}
+
+/// Returns true if a new version below a directory is neither stored nor abandoned.
+///
+/// An fsync of the directory skips these, because S3 would serve them half-written.
+pub async fn has_drafts_below(files: &FileSystem, directory: InodeNumber) -> Result<bool, Errno> {
+    Ok(files.volume.writing.has_drafts_below(files.inode(directory).await?.id))
 }
 
 /// Copies a range that has holes by reading and writing only its data.

@@ -2,10 +2,10 @@
 //!
 //! It may send all parts of a large write at once. And if a write beyond the end fails, it
 //! truncates the file to the size that it has cached, which may lack other machines' data. That
-//! request looks like an ftruncate(2) through the same handle.
+//! request looks like an ftruncate(2) through the same handle, so only `/proc` tells them apart.
 
 use super::FileSystem;
-use crate::interface::{HandleNumber, WriteOrigin};
+use crate::interface::{HandleNumber, SystemCall, WriteOrigin};
 use crate::kernel::OpenFile;
 use rustix::io::Errno;
 use std::sync::atomic::Ordering;
@@ -45,16 +45,22 @@ impl FileSystem {
     }
 }
 
-/// Returns false if Linux may have sent this truncation, and the file already has that size.
+/// Returns false if a truncation must be skipped, because no program may have asked for it.
 ///
-/// Fails with `ESTALE` if such a truncation could remove another machine's data.
+/// If `/proc` does not show its cause, fails with `ESTALE` if it could remove another machine's data.
 pub(super) async fn admit_truncation(
     files: &FileSystem,
     file: &OpenFile,
     size: u64,
 ) -> Result<bool, Errno> {
-    if !file.has_failed_write.swap(false, Ordering::Relaxed) {
-        return Ok(true);
+    let call = files.volume.kernel.system_call(files.caller.thread).await;
+    let has_failed_write = file.has_failed_write.swap(false, Ordering::Relaxed);
+    match call {
+        // Another machine can extend the file at any moment, so keep even this write's own parts.
+        SystemCall::Write => return Ok(!file.inode.state.lock().lifecycle().is_shared()),
+        SystemCall::Truncate => return Ok(true),
+        _ if !has_failed_write => return Ok(true),
+        _ => {}
     }
 
     file.check()?;

@@ -4,7 +4,7 @@
 mod closing;
 
 use crate::limit::{ANCESTORS_MAX, CACHE_TIME, THREADS_MAX};
-use crate::{CloseKind, FileClose, InodeNumber, ProcessTree};
+use crate::{CloseKind, FileClose, InodeNumber, ProcessTree, SystemCall};
 use dfs_transport::world::Worker;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,21 +117,33 @@ impl ProcessTree for ProcessCache {
         closing::has_exited(thread) && closing::is_killed(thread)
     }
 
-    fn may_be_renaming(&self, thread: u32) -> Option<bool> {
+    fn system_call(&self, thread: u32) -> Option<SystemCall> {
         // The `/proc` of another PID namespace would show an unrelated thread.
         let status = std::fs::read("/proc/self/status").unwrap_or_default();
         if ids(&status, "NSpid:").len() != 1 {
-            return Some(true);
+            return Some(SystemCall::Unknown);
         }
 
         // This needs the right to trace the thread. Without it, the text is empty.
         let text = std::fs::read_to_string(format!("/proc/{thread}/syscall")).unwrap_or_default();
-        (text.trim_end() != "running").then(|| may_be_rename(&text))
+        (text.trim_end() != "running").then(|| parse_system_call(&text))
     }
 }
 
-/// Returns false if a thread's line shows a system call that is no rename: proc_pid_syscall(5).
-fn may_be_rename(line: &str) -> bool {
+/// Returns the system call that a thread's line shows: proc_pid_syscall(5).
+fn parse_system_call(line: &str) -> SystemCall {
+    /// None of these is the number of a truncation in a 32-bit program.
+    const WRITES: [libc::c_long; 9] = [
+        libc::SYS_write,
+        libc::SYS_writev,
+        libc::SYS_pwrite64,
+        libc::SYS_pwritev,
+        libc::SYS_pwritev2,
+        libc::SYS_splice,
+        libc::SYS_copy_file_range,
+        libc::SYS_io_submit,
+        libc::SYS_io_uring_enter,
+    ];
     /// The numbers of `rename`, `renameat` and `renameat2`, also in 32-bit programs.
     const RENAMES: Option<&[u16]> = if cfg!(target_arch = "x86_64") {
         Some(&[82, 264, 316, 38, 302, 353])
@@ -146,10 +158,26 @@ fn may_be_rename(line: &str) -> bool {
     let mut fields = line.split_whitespace();
     let number = fields.next().and_then(|number| number.parse().ok());
     let is_program = fields.next_back().is_some_and(|counter| counter != "0x0");
-    number
-        .zip(RENAMES)
-        .filter(|_| is_program)
-        .is_none_or(|(number, renames)| renames.contains(&number))
+    match number.zip(RENAMES).filter(|_| is_program) {
+        None => SystemCall::Unknown,
+        Some((number, renames)) if renames.contains(&number) => SystemCall::Rename,
+        Some((number, _)) if WRITES.contains(&number.into()) => SystemCall::Write,
+        Some((number, _)) if libc::SYS_ftruncate == libc::c_long::from(number) => {
+            SystemCall::Truncate
+        }
+        Some(_) => SystemCall::Other,
+    }
+}
+
+/// Returns true if a thread belongs to sync(1), which promises more than fsync(2) of a directory.
+pub fn is_sync_command(thread: u32) -> bool {
+    std::fs::read(format!("/proc/{thread}/comm")).is_ok_and(|name| name == b"sync\n")
+}
+
+/// Returns true if a thread has given up its memory, or `None` if it is gone: proc_pid_statm(5).
+pub fn is_exiting(thread: u32) -> Option<bool> {
+    let sizes = std::fs::read(format!("/proc/{thread}/statm")).ok()?;
+    Some(sizes.starts_with(b"0 "))
 }
 
 /// Returns the supplementary groups of a thread.
@@ -212,13 +240,17 @@ mod tests {
     }
 
     #[test]
-    fn any_call_may_be_a_rename_unless_a_program_shows_another_number() {
-        let line = |number, counter| format!("{number} 0x1 0x2 0x3 0x4 0x5 0x6 0x7ffc {counter}\n");
-        assert!(!may_be_rename(&line(libc::SYS_mkdirat, "0x7f00")));
+    fn a_system_call_is_known_only_if_a_program_shows_its_number() {
+        let call = |number, counter| {
+            parse_system_call(&format!("{number} 0x1 0x2 0x3 0x4 0x5 0x6 0x7ffc {counter}\n"))
+        };
+        assert_eq!(call(libc::SYS_mkdirat, "0x7f00"), SystemCall::Other);
+        assert_eq!(call(libc::SYS_renameat2, "0x7f00"), SystemCall::Rename);
+        assert_eq!(call(libc::SYS_ftruncate, "0x7f00"), SystemCall::Truncate);
+        assert_eq!(call(libc::SYS_io_submit, "0x7f00"), SystemCall::Write);
 
-        let unclear_lines = [line(libc::SYS_mkdirat, "0x0"), line(-1, "0x7f00"), String::new()];
-        assert!(unclear_lines.iter().all(|line| may_be_rename(line)));
-        assert!(may_be_rename(&line(libc::SYS_renameat2, "0x7f00")));
+        let unclear = [call(libc::SYS_mkdirat, "0x0"), call(-1, "0x7f00"), parse_system_call("")];
+        assert_eq!(unclear, [SystemCall::Unknown; 3]);
     }
 
     #[test]

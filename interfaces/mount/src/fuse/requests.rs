@@ -3,6 +3,7 @@
 use super::reply::{Reply, XattrValue};
 use super::tasks::{KernelRequests, caller_of};
 use super::{lock, process, set_id, signal};
+use crate::file_system::has_drafts_below;
 use crate::fuse::lock::IfLocked;
 use crate::fuse::mount_point::{TASKS_ATTRIBUTE, describe_tasks};
 use crate::fuse::tasks::SetId;
@@ -428,8 +429,8 @@ impl Filesystem for KernelRequests {
             return;
         };
 
-        let Some(submitter) = self.submitter(request, flags) else { return };
-        let submitter = if is_from_mapping { 0 } else { submitter };
+        let may_be_queued = flags.0 & libc::O_DIRECT != 0 && !is_from_mapping;
+        let submitter = if may_be_queued { process } else { 0 };
 
         let clears_set_id = kind.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let caller = Caller { process, thread, clears_set_id, ..caller_of(request) };
@@ -580,7 +581,17 @@ impl Filesystem for KernelRequests {
         reply: ReplyEmpty,
     ) {
         self.serve(request, reply, async move |files| {
-            files.synchronise_directory(inode(number)).await
+            files.synchronise_directory(inode(number)).await?;
+            if has_drafts_below(&files, inode(number)).await?
+                && process::is_sync_command(files.caller().thread)
+            {
+                tracing::warn!(
+                    "`sync` failed with EBUSY: a file in a bucket with versioning is still being \
+                     written; `sync FILE` stores it as a version"
+                );
+                return Err(Errno::BUSY);
+            }
+            Ok(())
         });
     }
 

@@ -51,11 +51,11 @@ pub async fn until_exit<T>(
     }
 }
 
-/// Returns true if all threads of a process have given up their memory: proc_pid_statm(5).
+/// Returns true if all threads of a process are exiting.
 fn is_exiting(process: u32) -> bool {
     let Ok(threads) = std::fs::read_dir(format!("/proc/{process}/task")) else { return false };
-    let sizes = threads.flatten().flat_map(|thread| std::fs::read(thread.path().join("statm")));
-    sizes.map(|sizes| sizes.starts_with(b"0 ")).reduce(|a, b| a && b).unwrap_or(false)
+    let threads = threads.flatten().filter_map(|thread| thread.file_name().to_str()?.parse().ok());
+    threads.filter_map(super::process::is_exiting).reduce(|a, b| a && b).unwrap_or(false)
 }
 
 /// Returns true if a thread's status shows a pending fatal signal: proc_pid_status(5).

@@ -128,11 +128,18 @@ impl Kernel {
             state.handles().has_several() || (file.can_map && state.kernel().has_read())
         };
 
+        if may_use_pages {
+            self.drop_outdated_cache(&file.inode).await;
+        }
+    }
+
+    /// Like [`Kernel::update_cache`] for a direct write, which may be one of a deep queue.
+    pub async fn update_cache_after_write(&self, file: &OpenFile) {
         // An invalidation waits for read-ahead, which waits for one of the kernel's background
         // slots. Queued writes must not fill them all. Without a permit, the next read sees the new
         // mtime, and a background job updates mappings.
-        if may_use_pages && let Ok(_permit) = self.cache_updates.try_acquire() {
-            self.drop_outdated_cache(&file.inode).await;
+        if let Ok(_permit) = self.cache_updates.try_acquire() {
+            self.update_cache(file).await;
         }
     }
 

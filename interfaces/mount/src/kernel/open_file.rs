@@ -35,6 +35,8 @@ pub struct OpenFile {
     pub has_loss_under_lock: AtomicBool,
     /// True from the failure of a write with `O_DIRECT` until the next truncation.
     pub has_failed_write: AtomicBool,
+    /// True if a fatal signal has interrupted the last `close`. The release then completes it.
+    pub is_closer_killed: AtomicBool,
     /// Keeps the parts of a direct append in order.
     pub append_turn: tokio::sync::Mutex<()>,
     pub opened_at: Instant,
@@ -81,6 +83,7 @@ impl OpenFile {
             is_mapped: false.into(),
             has_loss_under_lock: false.into(),
             has_failed_write: false.into(),
+            is_closer_killed: false.into(),
             append_turn: Default::default(),
             opened_at: Instant::now(),
             opener: 0,

@@ -235,7 +235,7 @@ impl Names {
                 self.live.cached_names.lock().handle_safe_target(id, &name);
             }
 
-            if Box::pin(self.kernel.may_be_renaming(thread)).await {
+            if Box::pin(self.kernel.system_call(thread)).await.may_be_rename() {
                 // Make a restarted call ask for the parent's attributes, which a second lookup does
                 // not do.
                 if kernel_entry != KernelEntry::Absent && thread != 0 {

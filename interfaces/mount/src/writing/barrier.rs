@@ -115,6 +115,13 @@ impl Writing {
         self.context.queue.settle(directory.id).await.map_err(errno)
     }
 
+    /// Returns true if a file below a directory has a new version that is not published yet.
+    pub fn has_drafts_below(&self, directory: InodeId) -> bool {
+        let open_files = self.kernel.open_files().into_iter().map(|file| Arc::clone(&file.inode));
+        let mut inodes = open_files.chain(self.losses.changed_files());
+        inodes.any(|inode| inode.is_draft() && self.may_be_below(&inode, directory))
+    }
+
     /// Returns false only if the cached names show that a file is outside `directory`.
     fn may_be_below(&self, inode: &Inode, directory: InodeId) -> bool {
         let live = &self.names.live;

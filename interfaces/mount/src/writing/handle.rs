@@ -18,9 +18,12 @@ use tokio::time::Instant;
 
 /// The call for which an open file is written back.
 #[derive(Clone, Copy)]
-enum StoreCause {
+pub enum StoreCause {
+    /// The file stays unfinished.
     Open,
     Sync,
+    /// A direct write with `O_DSYNC`, which is also an `fsync`.
+    Write,
     Close(CloseKind),
 }
 
@@ -132,12 +135,8 @@ impl Writing {
         self.store_durably(file, StoreCause::Sync).await
     }
 
-    /// Makes the truncation by an `open` with `O_DSYNC` durable. The file stays unfinished.
-    pub async fn synchronise_truncation(&self, file: &OpenFile) -> Result<(), Errno> {
-        self.store_durably(file, StoreCause::Open).await
-    }
-
-    async fn store_durably(&self, file: &OpenFile, cause: StoreCause) -> Result<(), Errno> {
+    /// Makes all changes of a file durable and visible.
+    pub async fn store_durably(&self, file: &OpenFile, cause: StoreCause) -> Result<(), Errno> {
         // Even after a successful write-back, report any changes that were lost since the last
         // `fsync`.
         let outcome =
@@ -172,17 +171,9 @@ impl Writing {
     /// Makes all changes to a file visible, for `close`. Without write-back, they are durable.
     ///
     /// If this reports lost changes, the next `fsync` reports them again.
-    pub async fn flush(&self, file: &OpenFile, thread: u32) -> Result<(), Errno> {
-        let is_draft = file.inode.is_draft();
-        let is_producing = file.inode.state.lock().completion().is_producing(file.writer);
-        let kind = if is_draft || is_producing {
-            self.kernel.classify_close(file, thread).await
-        } else {
-            CloseKind::Last
-        };
-
+    pub async fn flush(&self, file: &OpenFile, kind: CloseKind, thread: u32) -> Result<(), Errno> {
         // Only the last `close` publishes a new version.
-        if is_draft && kind != CloseKind::Last {
+        if file.inode.is_draft() && kind != CloseKind::Last {
             if kind == CloseKind::Killed {
                 self.abandon_draft(&file.inode).await;
             }
@@ -191,6 +182,7 @@ impl Writing {
 
         let durability = self.deferred.close_durability();
         // For an editing handle, only the feed needs to know of a kill, so the store need not wait.
+        let is_producing = file.inode.state.lock().completion().is_producing(file.writer);
         let is_editing = !is_producing && file.inode.state.lock().edit().writers().has(file.writer);
         let (outcome, was_killed) = tokio::join!(
             biased;
@@ -203,7 +195,7 @@ impl Writing {
         file.inode.state.lock().set_created_at(None);
         outcome?;
 
-        if is_producing && kind == CloseKind::Killed {
+        if kind == CloseKind::Killed {
             Box::pin(self.finish_outside_buckets(&file.inode)).await?;
         }
         Ok(())
@@ -264,12 +256,14 @@ impl Writing {
             let mut state = file.inode.state.lock();
             let is_intact = file.check_with(&state).is_ok();
             match cause {
-                StoreCause::Sync if is_intact => state.edit().finish_file(),
+                StoreCause::Sync | StoreCause::Write if is_intact => state.edit().finish_file(),
                 StoreCause::Close(CloseKind::Last) if is_intact => {
                     state.edit().close_file(file.writer);
                 }
                 StoreCause::Close(CloseKind::Duplicate) | StoreCause::Open => {}
-                StoreCause::Close(_) | StoreCause::Sync => state.edit().interrupt_file(file.writer),
+                StoreCause::Close(_) | StoreCause::Sync | StoreCause::Write => {
+                    state.edit().interrupt_file(file.writer);
+                }
             }
         }
         if file.is_writer {
@@ -286,7 +280,10 @@ impl Writing {
             _ => self.write_back.store_with(&file.inode, lock, durability).await.map(drop),
         };
 
-        self.kernel.update_cache(file).await;
+        match cause {
+            StoreCause::Write => self.kernel.update_cache_after_write(file).await,
+            _ => self.kernel.update_cache(file).await,
+        }
         outcome
             .and(file.check())
             .inspect_err(|error| self.losses.handle_failure(file.subqueue, *error))
@@ -299,6 +296,10 @@ impl Writing {
     pub async fn release(&self, handle: HandleNumber) -> Result<(), Errno> {
         let file = self.kernel.file(handle)?;
         if file.is_writer {
+            if file.is_closer_killed.load(Ordering::Relaxed) {
+                let unknown_thread = 0;
+                let _ = Box::pin(self.flush(&file, CloseKind::Killed, unknown_thread)).await;
+            }
             let mut lock = self.losses.lock_inode(&file.inode).await;
 
             // No `close` has finished the file if a mapping or another process outlasted it.

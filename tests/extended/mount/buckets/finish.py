@@ -75,7 +75,26 @@ descriptor = begin("synced")
 os.write(descriptor, b"new")
 os.fsync(os.open(".", os.O_RDONLY))
 expect("synced", b"old")
+
+# `sync` promises to store the file, so it fails if only a version could hold the bytes.
+status = subprocess.run(["sync", "."], stderr=subprocess.DEVNULL, check=False).returncode
+assert (status != 0) == ("versions" in sys.argv[1]), status
+expect("synced", b"old")
 os.close(descriptor)
+subprocess.run(["sync", "."], check=True)
+
+# A writer that moves its file over an object finishes it, with the pages of its mapping.
+if "versions" not in sys.argv[1]:
+    descriptor = os.open("next", REWRITE)
+    os.ftruncate(descriptor, 4)
+    with mmap.mmap(descriptor, 4) as mapping:
+        mapping.write(b"next")
+        move = subprocess.run(["mv", "next", "synced"], capture_output=True, check=False)
+        assert b"busy" in move.stderr, move
+        expect("synced", b"new")
+        os.rename("next", "synced")
+        expect("synced", b"next")
+    os.close(descriptor)
 
 # A rename or link finishes a killed writer's file.
 if "versions" not in sys.argv[1]:

@@ -1,5 +1,6 @@
-"""Linux truncates a file after a failed direct write. That must undo only this write."""
+"""Linux truncates a file after a failed direct write. That must remove no data."""
 
+import ctypes
 import errno
 import mmap
 import os
@@ -12,7 +13,7 @@ MIB = 1 << 20
 dfs("quota", f"{PREFIX}/q", "--bytes", "4MiB")
 
 # The quota has space for no part of the small write, and for some parts of the large one.
-for length, other_bytes in ((MIB, 7 * MIB // 2), (6 * MIB, MIB), (6 * MIB, 0)):
+for length, other_bytes in ((MIB, 7 * MIB // 2), (6 * MIB, MIB)):
     (FIRST / "q/f").write_bytes(b"start")
     other = os.open(SECOND / "q/f", os.O_WRONLY)
     file = os.open(FIRST / "q/f", os.O_WRONLY | os.O_DIRECT)
@@ -24,8 +25,17 @@ for length, other_bytes in ((MIB, 7 * MIB // 2), (6 * MIB, MIB), (6 * MIB, 0)):
     os.close(file)
     stored = (SECOND / "q/f").read_bytes()
     assert stored.startswith(content), f"{len(stored)} of {len(content)} bytes remain"
-    if not other_bytes:
-        assert_equal(stored, content)
+
+# The mount never sees a write from an invalid address, but gets its truncation.
+(FIRST / "q/f").write_bytes(b"start")
+file = os.open(FIRST / "q/f", os.O_WRONLY | os.O_DIRECT)
+with open(SECOND / "q/f", "ab") as other:
+    other.write(b" and more")
+libc = ctypes.CDLL(None, use_errno=True)
+written = libc.pwrite(file, ctypes.c_void_p(4096), ctypes.c_size_t(4096), ctypes.c_long(MIB))
+assert_equal((written, ctypes.get_errno()), (-1, errno.EFAULT))
+os.close(file)
+assert_equal((SECOND / "q/f").read_bytes(), b"start and more")
 
 # An appender's own truncation is neither refused nor skipped.
 (FIRST / "q/f").write_bytes(b"start")

@@ -33,7 +33,7 @@ pub fn classify(close: FileClose, others: &[u32]) -> Option<CloseKind> {
 
 /// Returns true if a process is gone, or has given up its memory.
 pub fn has_exited(process: u32) -> bool {
-    read(process, "statm").is_none_or(|text| text.starts_with("0 "))
+    super::is_exiting(process).unwrap_or(true)
 }
 
 /// Returns true if a process has a writable descriptor or mapping of the file.

@@ -15,6 +15,11 @@ use dfs_client::report::moment::utc;
 use dfs_client::{BucketDirectory, Client, FileName, advice, audience};
 use dfs_core::wire::metadata::{AcceptBucket, BucketAcl, BucketName, CreateBucket, FileMode};
 
+/// Maximum number of files that `adopt` lists in its search for unfinished ones.
+const SEARCHED_FILES_MAX: usize = 100_000;
+/// Maximum number of unfinished files that it names.
+const NAMED_FILES_MAX: usize = 10;
+
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli s3 bucket create backups --owner alice
@@ -274,18 +279,29 @@ async fn check_links(client: &Client, bucket: &BucketName) -> Result<(), Failure
     ))
 }
 
-/// Names the files of an adopted bucket that S3 does not show, because they are unfinished.
+/// Names the first files of an adopted bucket that S3 does not show, because they are unfinished.
 async fn report_unfinished_files(client: &Client, bucket: &BucketName) -> Result<(), Failure> {
     let mut listing = client.tree().list(bucket.directory().prefix());
-    let mut has_unfinished = false;
+    let mut searched_count = 0;
+    let mut named_count = 0;
+
     while let Some(file) = listing.next().await? {
+        if searched_count == SEARCHED_FILES_MAX || named_count == NAMED_FILES_MAX {
+            note(format_args!(
+                "the search for unfinished files, which are no objects yet, stopped at {}",
+                file.name
+            ));
+            break;
+        }
+
+        searched_count += 1;
         if *file.is_unfinished {
             note(format_args!("{} is unfinished, so it is no object yet", file.name));
-            has_unfinished = true;
+            named_count += 1;
         }
     }
 
-    if has_unfinished {
+    if named_count > 0 {
         note(finish_file());
     }
     Ok(())

@@ -64,6 +64,14 @@ async fn open<R: Request>(caller: &TestPeer, node: &Destination, request: &R) ->
     }
 }
 
+/// Waits for a node's metric on another thread, because this one must keep the connections going.
+#[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
+async fn wait_for_metric(cluster: &Cluster, node: &str, metric: String, is_met: fn(f64) -> bool) {
+    let address = cluster.address(node);
+    let wait = move || wait_until(&metric, || is_met(value(&metrics(&address), &metric)));
+    spawn_blocking(wait).await.expect("the metric gets its value");
+}
+
 /// One client opens ten thousand streams each to a metadata node and a storage node.
 ///
 /// Most of the streams request a lot of data, and the client reads none of it.
@@ -122,31 +130,25 @@ async fn a_greedy_client_does_not_affect_others() {
     .await
     .expect("other clients are served");
 
-    // The greedy client holds less than 80% of each pool's request permits, and the rest of its
-    // requests were rejected.
+    // The greedy client has used up its share, which is less than 80% of each pool's request permits.
+    // It may hold none by now, because a node aborts requests that make no progress.
     for (node, pools) in [
         ("metadata-1", &["namespace"][..]),
         ("storage-1", &["chunks", "chunk_reads", "primary_writes"]),
     ] {
-        let page = metrics(&cluster.address(node));
-        for pool in pools {
-            let permits = ["held", "limit"]
-                .map(|what| value(&page, &format!("dfs_permits_{what}{{pool=\"{pool}\"}}")));
-            let [permits_held, limit] = permits;
-            // A node aborts writes that send no data, so these may have released their permits by
-            // now.
-            let is_used = 0.0 < permits_held || *pool == "primary_writes";
-            assert!(
-                is_used && permits_held < limit * 0.8,
-                "{permits:?} permits of {pool} are in use"
-            );
-        }
-
-        let rejections_metric = format!(
+        let rejections = format!(
             "dfs_requests_rejected_total{{service=\"{}\",reason=\"client_share\"}}",
             pools[0]
         );
-        assert!(value(&page, &rejections_metric) >= 1_000.0);
+        wait_for_metric(&cluster, node, rejections, |count| count >= 1_000.0).await;
+
+        let page = metrics(&cluster.address(node));
+        for pool in pools {
+            let [held, limit] = ["held", "limit"]
+                .map(|what| value(&page, &format!("dfs_permits_{what}{{pool=\"{pool}\"}}")));
+            assert!(held < limit * 0.8, "{held} of {limit} permits of {pool} are in use");
+        }
+
         let memory = cluster.peak_memory(node);
         assert!(memory <= MEMORY_BYTES_MAX, "{node} used {} MiB", memory >> 20);
     }
@@ -156,8 +158,6 @@ async fn a_greedy_client_does_not_affect_others() {
         [("metadata-1", "namespace"), ("storage-1", "chunks"), ("storage-1", "chunk_reads")]
     {
         let permits = format!("dfs_permits_held{{pool=\"{pool}\"}}");
-        wait_until("the permits are returned", || {
-            value(&metrics(&cluster.address(node)), &permits) == 0.0
-        });
+        wait_for_metric(&cluster, node, permits, |held| held == 0.0).await;
     }
 }

@@ -45,7 +45,7 @@ use dfs_core::wire::metadata::{
 };
 use dfs_transport::exchange::CallError;
 use dfs_transport::peers::{ConnectionClass, Destination};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -59,6 +59,8 @@ const MTU_POLL: Duration = Duration::from_millis(20);
 
 /// A heartbeat is overdue once it is this many milliseconds late.
 const HEARTBEAT_LATE_MS: u64 = 500;
+/// Maximum number of concurrent requests of [`Admin::explain`].
+const EXPLAINED_AT_ONCE: usize = 8;
 
 /// All nodes of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -446,11 +448,17 @@ impl Admin<'_> {
         mut ranges: Vec<ExplainChunks>,
     ) -> Result<Option<ChunkExplanation>, ClientError> {
         let mut worst = None;
-        while let Some(range) = ranges.pop() {
-            let page = self.0.ask_cluster(&range).await?;
-            worst = worst.into_iter().chain(page.worst).min_by_key(ChunkExplanation::rank);
-            // If the reply covered only a part of the range, queue the rest.
-            ranges.extend(page.next.map(|first| ExplainChunks { first, ..range }));
+        while !ranges.is_empty() {
+            // An edited file has a range for each extent, so do not wait for each reply in turn.
+            let batch = ranges.split_off(ranges.len().saturating_sub(EXPLAINED_AT_ONCE));
+            let requests = batch.iter().map(|range| self.0.ask_cluster(range));
+            let pages = try_join_all(Vec::from_iter(requests)).await?;
+
+            for (range, page) in batch.into_iter().zip(pages).rev() {
+                worst = worst.into_iter().chain(page.worst).min_by_key(ChunkExplanation::rank);
+                // If the reply covered only a part of the range, queue the rest.
+                ranges.extend(page.next.map(|first| ExplainChunks { first, ..range }));
+            }
         }
 
         Ok(worst)

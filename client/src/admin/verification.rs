@@ -37,8 +37,13 @@ use tokio::sync::OnceCell;
 
 /// Maximum number of a blob's chunk groups that are checked at once.
 const GROUPS_AT_ONCE: usize = 8;
+/// Maximum number of a file's blobs that are checked at once. Each fsync adds a blob.
+const BLOBS_AT_ONCE: usize = 8;
 /// Maximum number of blobs whose results are cached for other files that share them.
 const BLOBS_KNOWN_MAX: usize = 1 << 20;
+
+/// The locator of a file whose blobs are checked concurrently.
+type SharedLocator<'a> = tokio::sync::Mutex<BlobLocator<'a>>;
 
 impl Client {
     /// Checks every replica of a file's chunks, and updates `results` as it goes.
@@ -226,11 +231,12 @@ impl<'a> VerificationRun<'a> {
         };
 
         let client = &self.client.context;
-        let mut locator = owner.inode.map(|inode| BlobLocator::new(client, inode, blobs.clone()));
+        let locator =
+            owner.inode.map(|inode| BlobLocator::new(client, inode, blobs.clone()).into());
         let mut totals = CopyProblems::default();
         let mut checked_blobs = 0;
         for blob in &blobs {
-            match self.check_once(owner, *blob, locator.as_mut()).await {
+            match self.check_once(owner, *blob, locator.as_ref()).await {
                 // Skip a blob that is gone. The blobs of recently overwritten bytes expire one by
                 // one.
                 Err(error) if is_gone(&error) => {}
@@ -281,8 +287,8 @@ impl<'a> VerificationRun<'a> {
     ) -> Result<CopyProblems, ClientError> {
         let blobs: BTreeMap<_, _> =
             extents.iter().map(|extent| (extent.blob, blob_of(extent))).collect();
-        let mut locator =
-            BlobLocator::new(&self.client.context, file.inode, blobs.values().copied());
+        let locator =
+            BlobLocator::new(&self.client.context, file.inode, blobs.values().copied()).into();
 
         let owner = Owner {
             inode: Some(file.inode),
@@ -291,8 +297,17 @@ impl<'a> VerificationRun<'a> {
             is_abandoned: false,
         };
         let mut problems = CopyProblems::default();
+        let mut checks = FuturesUnordered::new();
         for blob in blobs.into_values() {
-            problems += self.check_once(owner, blob, Some(&mut locator)).await?;
+            checks.push(self.check_once(owner, blob, Some(&locator)));
+            if checks.len() >= BLOBS_AT_ONCE
+                && let Some(result) = checks.next().await
+            {
+                problems += result?;
+            }
+        }
+        while let Some(result) = checks.next().await {
+            problems += result?;
         }
         Ok(problems)
     }
@@ -302,7 +317,7 @@ impl<'a> VerificationRun<'a> {
         &self,
         owner: Owner,
         blob: KeptBlob,
-        locator: Option<&mut BlobLocator<'_>>,
+        locator: Option<&SharedLocator<'_>>,
     ) -> Result<CopyProblems, ClientError> {
         if owner.is_abandoned {
             // Do not cache this result for other references of the blob, because it leaves out the
@@ -359,7 +374,7 @@ impl<'a> VerificationRun<'a> {
         &self,
         owner: Owner,
         blob: KeptBlob,
-        mut locator: Option<&mut BlobLocator<'_>>,
+        locator: Option<&SharedLocator<'_>>,
     ) -> Result<CopyProblems, ClientError> {
         let group_count =
             blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
@@ -369,8 +384,8 @@ impl<'a> VerificationRun<'a> {
 
         while u64::from(next_group) < group_count {
             let first = GroupIndex(next_group);
-            let page = Arc::new(match &mut locator {
-                Some(locator) => locator.locate(blob, first).await?,
+            let page = Arc::new(match locator {
+                Some(locator) => locator.lock().await.locate(blob, first).await?,
                 None => self.locate(owner, blob.number, first).await?,
             });
             if page.groups.is_empty() {

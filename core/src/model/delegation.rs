@@ -132,9 +132,14 @@ impl BatchResult {
     /// Replaces a refusal that a build of this format level cannot decode.
     #[must_use]
     pub fn for_level(mut self, level: FormatLevel) -> BatchResult {
-        let is_new = matches!(self.refusal, Some(Refusal::Bucket(BucketRefusal::NotAccepted(_))));
-        if is_new && level < FormatLevel::RELEASE_0_5 {
-            self.refusal = Some(BucketRefusal::Denied.into());
+        if level < FormatLevel::RELEASE_0_5 {
+            self.refusal = self.refusal.map(|refusal| match refusal {
+                Refusal::Bucket(BucketRefusal::NotAccepted(_)) => BucketRefusal::Denied.into(),
+                // A mount reports both as `EBUSY`.
+                Refusal::Bucket(BucketRefusal::Unfinished) => BucketRefusal::IsBucket.into(),
+                Refusal::TrashMoving => Refusal::Unavailable,
+                refusal => refusal,
+            });
         }
         self
     }

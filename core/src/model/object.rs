@@ -35,8 +35,14 @@ impl ExtendedAttributes {
     /// These are part of an object's version. Tags and permissions can change without a new one.
     #[must_use]
     pub fn has_same_headers(&self, other: &ExtendedAttributes) -> bool {
-        let is_header = |(name, _): &(&String, &Vec<u8>)| describes_bytes(name);
-        self.0.iter().filter(is_header).eq(other.0.iter().filter(is_header))
+        self.has_headers_of(other) && other.has_headers_of(self)
+    }
+
+    /// Returns true if these attributes include the S3 headers and user metadata of `other`.
+    #[must_use]
+    pub fn has_headers_of(&self, other: &ExtendedAttributes) -> bool {
+        let mut headers = other.0.iter().filter(|(name, _)| describes_bytes(name));
+        headers.all(|(name, value)| self.0.get(name) == Some(value))
     }
 }
 

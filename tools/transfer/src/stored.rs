@@ -4,7 +4,6 @@ use crate::entry::EntryAttributes;
 use crate::preservation::Preservation;
 use dfs_client::failure::Failure;
 use dfs_client::{ClientError, FileInfo, FileName, Preserve, Replace, Tree};
-use dfs_core::model::describes_bytes;
 use dfs_core::wire::metadata::{FilePath, ListEntry};
 
 /// Copies `file` to `name` in the same cluster. The copy usually shares the file's blobs.
@@ -47,10 +46,7 @@ pub(crate) fn may_complete(
 ///
 /// Both belong to the object's version, so only a new file may have others.
 pub(crate) fn loses_s3_metadata(file: &FileInfo, goal: &EntryAttributes) -> bool {
-    goal.extended.as_ref().is_some_and(|new| {
-        let is_lost = |(name, value)| new.0.get::<String>(name) != Some(value);
-        file.extended.0.iter().filter(|(name, _)| describes_bytes(name)).any(is_lost)
-    })
+    goal.extended.as_ref().is_some_and(|new| !new.has_headers_of(&file.extended))
 }
 
 /// Gives a new `copy` the attributes of `source` that its commit could not set.

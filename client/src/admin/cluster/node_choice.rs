@@ -1,11 +1,11 @@
 //! Finds the nodes that an operator names: `storage-3`, a disk such as `h4:/mnt/disk1`, a host or a
 //! zone.
 
-use super::Admin;
+use super::{Admin, ClusterNodes};
 use crate::files::error::ClientError;
-use dfs_core::health::MachineChoice;
+use dfs_core::health::{Locator, MachineChoice};
 use dfs_core::placement::location::Location;
-use dfs_core::types::id::NodeName;
+use dfs_core::types::id::{NodeName, Role};
 use dfs_core::wire::metadata::StorageNodeInfo;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -62,6 +62,40 @@ impl FromStr for NodeChoice {
     }
 }
 
+impl ClusterNodes {
+    /// Returns the storage nodes on a host, in a zone, or both.
+    ///
+    /// # Errors
+    /// No storage node matches.
+    pub fn storage_at(
+        &self,
+        machines: MachineChoice<'_>,
+    ) -> Result<Vec<StorageNodeInfo>, NodeLookupError> {
+        let mut nodes = self.storage.clone();
+        nodes.retain(|info| machines.includes(&info.location));
+
+        if nodes.is_empty() {
+            return Err(if machines.host.is_some() {
+                NodeLookupError::EmptyHost
+            } else {
+                NodeLookupError::EmptyZone
+            });
+        }
+        Ok(nodes)
+    }
+
+    /// Returns the gateways that are known to be on `machines`.
+    #[must_use]
+    pub fn gateways_on(&self, machines: MachineChoice<'_>) -> Vec<NodeName> {
+        let locator = Locator::of(&self.storage);
+        let gateways = self.gateways.iter().filter(|gateway| {
+            let location = locator.gateway(gateway).location;
+            machines.includes(&Location { host: gateway.host.clone(), ..location })
+        });
+        gateways.map(|gateway| NodeName { role: Role::Gateway, id: gateway.address.node }).collect()
+    }
+}
+
 impl Admin<'_> {
     /// Returns the name of the chosen node. Asks the cluster only if the choice is a disk.
     ///
@@ -83,27 +117,6 @@ impl Admin<'_> {
         }
 
         Err(NodeLookupError::NoSuchDisk { host: host.clone(), directory: directory.clone() })
-    }
-
-    /// Returns the storage nodes on a host, in a zone, or both.
-    ///
-    /// # Errors
-    /// No storage node matches.
-    pub async fn storage_nodes_at(
-        self,
-        machines: MachineChoice<'_>,
-    ) -> Result<Vec<StorageNodeInfo>, NodeLookupError> {
-        let mut nodes = self.nodes().await?.storage;
-        nodes.retain(|info| machines.includes(&info.location));
-
-        if nodes.is_empty() {
-            return Err(if machines.host.is_some() {
-                NodeLookupError::EmptyHost
-            } else {
-                NodeLookupError::EmptyZone
-            });
-        }
-        Ok(nodes)
     }
 
     /// Returns the leader's view of a storage node, or fails if no node has this name.

@@ -1,18 +1,17 @@
 //! Takes nodes out of service: temporarily for maintenance, or permanently by draining them.
 
-use super::{Admin, PrecautionError};
+use super::{Admin, ClusterNodes, PrecautionError};
 use crate::admin::joining::Joining;
 use crate::files::error::ClientError;
+use dfs_core::health::MachineChoice;
 use dfs_core::health::maintenance::{
     MaintenanceRisk, check_left, find_member_risk, find_risk, members_on_hosts,
     other_unchecked_node,
 };
-use dfs_core::health::{Locator, MachineChoice};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::{self, NodeSpace};
 use dfs_core::placement::erasure::SpreadShortage;
-use dfs_core::placement::location::Location;
 use dfs_core::placement::quorum::{Topology, WriteQuorum};
 use dfs_core::types::id::{NodeId, NodeName, Role};
 use dfs_core::types::time::ClusterTime;
@@ -284,14 +283,14 @@ impl Admin<'_> {
         Ok(())
     }
 
-    /// Returns the metadata nodes that go offline together with `machines`.
+    /// Returns the metadata nodes among `nodes` that go offline together with `machines`.
     ///
     /// A node whose zone is unknown counts as being in the chosen one.
     pub async fn members_on(
         self,
+        nodes: &ClusterNodes,
         machines: MachineChoice<'_>,
     ) -> Result<BTreeSet<NodeId>, ClientError> {
-        let nodes = self.nodes().await?;
         let mut members =
             members_on_hosts(&nodes.metadata, &nodes.storage, Some(machines), |_| false);
 
@@ -379,22 +378,6 @@ impl Admin<'_> {
         until: ClusterTime,
     ) -> Result<Vec<NodeId>, ClientError> {
         self.excuse(nodes.into_iter().map(NodeName::metadata).collect(), until).await
-    }
-
-    /// Returns the gateways that are known to be on `machines`.
-    pub async fn gateways_on(
-        self,
-        machines: MachineChoice<'_>,
-    ) -> Result<Vec<NodeName>, ClientError> {
-        let nodes = self.nodes().await?;
-        let locator = Locator::of(&nodes.storage);
-        let gateways = nodes.gateways.iter().filter(|gateway| {
-            let location = locator.gateway(gateway).location;
-            machines.includes(&Location { host: gateway.host.clone(), ..location })
-        });
-        Ok(gateways
-            .map(|gateway| NodeName { role: Role::Gateway, id: gateway.address.node })
-            .collect())
     }
 
     /// Puts `gateways` into maintenance for `time`. A `time` of zero ends the maintenance.

@@ -77,7 +77,9 @@ pub async fn ask_for_reboot(stage: &Stage<'_>, member: Nodes, refusal: Option<&s
         let node = stage.find(member).await?[0];
         let admin = stage.observer().admin();
         let host = stage.cluster().machine(node)?.address().to_string();
-        let members = admin.members_on(MachineChoice { host: Some(&host), zone: None }).await?;
+        let nodes = admin.nodes().await?;
+        let members =
+            admin.members_on(&nodes, MachineChoice { host: Some(&host), zone: None }).await?;
 
         // Only the metadata nodes on this host take part, so the list of storage nodes is
         // empty.

@@ -8,7 +8,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::operation::descent;
 use dfs_client::report::moment::{parse_span, span};
 use dfs_client::report::survival_text;
-use dfs_client::{Client, NodeChoice, PreparedDescent, ShellCommand, advice};
+use dfs_client::{Client, ClusterNodes, NodeChoice, PreparedDescent, ShellCommand, advice};
 use dfs_core::health::{Locator, MachineChoice};
 use dfs_core::operator::descent::{Ancestor, Descendant, Fate};
 use dfs_core::placement::location::DomainKind;
@@ -149,7 +149,7 @@ impl NodeArgs {
             return Ok(vec![client.admin().storage_node(name).await?]);
         }
 
-        Ok(client.admin().storage_nodes_at(self.machines()).await?)
+        Ok(client.admin().nodes().await?.storage_at(self.machines())?)
     }
 
     /// Returns the machines that the options select, unless they name a single node.
@@ -193,11 +193,14 @@ impl DrainArgs {
 }
 
 /// The nodes that a `maintenance` command applies to.
+#[derive(Default)]
 struct MaintenanceTargets {
     /// The selected storage nodes.
     nodes: Vec<StorageNodeInfo>,
     /// The metadata nodes on the selected hosts.
     members: BTreeSet<NodeId>,
+    /// Those of `members` that only may be in the selected zone, because theirs is unknown.
+    unlocated: Vec<NodeName>,
     /// The gateways on the selected hosts.
     gateways: Vec<NodeName>,
 }
@@ -209,7 +212,8 @@ impl MaintenanceArgs {
     /// maintenance.
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| {
-            let MaintenanceTargets { nodes, members, gateways } = self.targets(client).await?;
+            let MaintenanceTargets { nodes, members, unlocated, gateways } =
+                self.targets(client).await?;
             if let Some(info) = nodes.iter().find(|info| info.mode == NodeMode::Draining) {
                 let node = NodeName::storage(info.address.node);
                 return Err(Failure::refused(format_args!("{node} is draining")).hint(advice!(
@@ -228,7 +232,7 @@ impl MaintenanceArgs {
             }
 
             if let Some(zone) = &self.target.zone {
-                for member in unlocated_members(client, &members).await? {
+                for member in unlocated {
                     note(format_args!("the zone of {member} is unknown, so it may be in {zone}"));
                 }
             }
@@ -271,48 +275,36 @@ impl MaintenanceArgs {
     ///
     /// Fails if the options select no node at all, not even a gateway.
     async fn targets(&self, client: &Client) -> Result<MaintenanceTargets, Failure> {
-        let nodes = self.target.nodes(client).await;
-
         // A storage node that was selected by name goes offline alone.
         if self.target.node.is_some() {
-            let members = BTreeSet::new();
-            return Ok(MaintenanceTargets { nodes: nodes?, members, gateways: Vec::new() });
+            let nodes = self.target.nodes(client).await?;
+            return Ok(MaintenanceTargets { nodes, ..MaintenanceTargets::default() });
         }
 
+        let all = client.admin().nodes().await?;
         let machines = self.target.machines();
-        let members = client.admin().members_on(machines).await?;
-        let gateways = client.admin().gateways_on(machines).await?;
-        let nodes = match nodes {
-            // A host or zone without disks may still have other nodes. A member whose zone is
-            // unknown does not show that the zone exists.
-            Err(failure) if failure.kind == FailureKind::NotFound => {
-                let doubtful_members = match machines.zone {
-                    Some(_) => unlocated_members(client, &members).await?.len(),
-                    None => 0,
-                };
-                if members.len() == doubtful_members && gateways.is_empty() {
-                    return Err(failure);
-                }
-                Vec::new()
-            }
+        let members = client.admin().members_on(&all, machines).await?;
+        let gateways = all.gateways_on(machines);
+        let unlocated = machines.zone.map_or_default(|_| unlocated_members(&all, &members));
+
+        // A host or zone without disks may still have other nodes. A member whose zone is unknown
+        // does not show that the zone exists.
+        let nodes = match all.storage_at(machines) {
+            Err(_) if members.len() > unlocated.len() || !gateways.is_empty() => Vec::new(),
             nodes => nodes?,
         };
-        Ok(MaintenanceTargets { nodes, members, gateways })
+        Ok(MaintenanceTargets { nodes, members, unlocated, gateways })
     }
 }
 
 /// Returns those of the metadata nodes `members` whose zone is unknown.
-async fn unlocated_members(
-    client: &Client,
-    members: &BTreeSet<NodeId>,
-) -> Result<Vec<NodeName>, Failure> {
-    let nodes = client.admin().nodes().await?;
+fn unlocated_members(nodes: &ClusterNodes, members: &BTreeSet<NodeId>) -> Vec<NodeName> {
     let locator = Locator::of(&nodes.storage);
     let unlocated = nodes.metadata.iter().filter(|member| {
         members.contains(&member.address.node)
             && locator.member(member).domain(DomainKind::Zone).is_none()
     });
-    Ok(unlocated.map(|member| NodeName::metadata(member.address.node)).collect())
+    unlocated.map(|member| NodeName::metadata(member.address.node)).collect()
 }
 
 impl RemoveArgs {

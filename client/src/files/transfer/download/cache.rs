@@ -16,6 +16,7 @@ pub(super) use location::LocationCache;
 
 use super::FileRevision;
 use super::batch::Fetcher;
+use super::locator::{blob_of, small_blobs};
 use super::permit::PermitReader;
 use super::plan::{BlobRead, FilePart, LocationScope, Planner};
 use super::segment::{Segment, chunk_index, segments};
@@ -26,8 +27,8 @@ use crate::files::error::ClientError;
 use crate::files::transfer::memory::MemoryBudget;
 use block::join;
 use bytes::Bytes;
-use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX, CHUNKS_PER_GROUP};
-use dfs_core::types::id::{BlobNumber, History, InodeId};
+use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX};
+use dfs_core::types::id::{BlobNumber, History};
 use dfs_core::types::range::FileSpan;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::{Extent, FileBlob, FileInfo, GroupPage};
@@ -139,7 +140,10 @@ impl ReadCache {
         segments: Vec<Segment>,
     ) -> Result<Vec<Bytes>, ClientError> {
         let inode = file.info.inode;
-        let neighbours = || single_group_blobs(inode, &file.cached_extents_near(client, offset));
+        let neighbours = || {
+            small_blobs(inode, file.cached_extents_near(client, offset).iter().map(blob_of))
+                .collect()
+        };
         let fetcher = self.fetcher(client, Some(&self.blocks), &neighbours);
 
         let mut planner = Planner::new(inode, segments, LocationScope::Blob);
@@ -260,15 +264,4 @@ impl ReadCache {
         let is_missing = !self.blocks.expects_blob(client.history(), blob);
         is_missing.then_some(FileBlob { inode: file.inode, blob })
     }
-}
-
-/// Returns the blobs of a file's extents that have one group of chunks.
-fn single_group_blobs(inode: InodeId, extents: &[Extent]) -> Vec<FileBlob> {
-    extents
-        .iter()
-        .filter(|extent| {
-            extent.chunk_size.chunk_count(extent.blob_size) <= u64::from(CHUNKS_PER_GROUP)
-        })
-        .map(|extent| FileBlob { inode, blob: extent.blob })
-        .collect()
 }

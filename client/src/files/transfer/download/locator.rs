@@ -77,14 +77,21 @@ impl<'a> BlobLocator<'a> {
     }
 
     fn next_small_blobs(&self) -> Vec<FileBlob> {
-        let blobs = self.upcoming.iter().filter(|blob| has_one_group(blob)).take(LOCATE_BLOBS_MAX);
-        blobs.map(|blob| FileBlob { inode: self.inode, blob: blob.number }).collect()
+        small_blobs(self.inode, self.upcoming.iter().copied()).take(LOCATE_BLOBS_MAX).collect()
     }
 }
 
 /// Returns the blob that an extent points into.
 pub(crate) fn blob_of(extent: &Extent) -> KeptBlob {
     KeptBlob { number: extent.blob, size: extent.blob_size, chunk_size: extent.chunk_size }
+}
+
+/// Returns those of a file's blobs that have one group of chunks.
+pub(super) fn small_blobs(
+    inode: InodeId,
+    blobs: impl Iterator<Item = KeptBlob>,
+) -> impl Iterator<Item = FileBlob> {
+    blobs.filter(has_one_group).map(move |blob| FileBlob { inode, blob: blob.number })
 }
 
 fn has_one_group(blob: &KeptBlob) -> bool {

@@ -60,6 +60,7 @@ impl ClusterSummary {
                         | Problem::TargetLags(..)
                         | Problem::TargetMissedEvents(_)
                         | Problem::AuditLogFails(_)
+                        | Problem::JournalsWaiting(_)
                 )
             });
         }

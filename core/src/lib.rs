@@ -16,6 +16,7 @@
 //! | [`health`] | Which nodes are alive or slow, and what is wrong with the cluster |
 //! | [`operator`] | What a revocation ends, which backup a recovery takes, how long a conversion lasts |
 //! | [`lease`] | What a mount may cache, and which changes it may defer |
+//! | [`journal`] | The records of synced writes, and which ones a replay applies |
 //! | [`transfer`] | Which bytes a resumed upload, a merge or a mirror sends |
 //!
 //! Excluded: tokio, `async`, clocks, random numbers of the operating system, files and sockets. The
@@ -23,6 +24,7 @@
 
 pub mod format;
 pub mod health;
+pub mod journal;
 pub mod lease;
 pub mod limit;
 pub mod model;

@@ -13,6 +13,7 @@
 use strum::{IntoStaticStr, VariantArray};
 
 pub mod chunk;
+pub mod journal;
 pub mod leader;
 pub mod membership;
 pub mod metadata;

@@ -2,6 +2,10 @@
 //!
 //! The cluster receives only the public keys.
 
+mod signing;
+
+pub use signing::{EphemeralKey, is_signed};
+
 use crate::world::World;
 use dfs_core::model::{PrivateKey, PublicKey};
 use dfs_core::types::id::KeyId;

@@ -176,7 +176,7 @@ pub struct DelegatedDirectory {
 pub struct DelegationConflict {
     /// The delegation.
     pub delegation: DelegationId,
-    /// The directory that the request needs.
+    /// The directory that the request needs, or the file if the delegation is a journal.
     pub directory: InodeId,
     /// True if the request also needs everything below that directory.
     pub is_tree: bool,

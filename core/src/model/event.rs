@@ -93,10 +93,15 @@ impl Decision {
         true
     }
 
-    /// Removes the setting changes that a build with format level `level` cannot decode.
+    /// Removes or replaces what a build with format level `level` cannot decode.
     pub fn limit_to(&mut self, level: FormatLevel) {
         if let Decision::SettingsChanged { changes, .. } = self {
             changes.retain(|change| change.key.level() <= level);
+        }
+        if let Decision::JournalIncomplete { user, place } = self
+            && level < FormatLevel::RELEASE_0_5
+        {
+            *self = Decision::DelegationRevoked { user: user.clone(), place: place.clone() };
         }
     }
 }

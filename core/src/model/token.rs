@@ -17,7 +17,7 @@ use crate::model::refusal::Refusal;
 use crate::placement::location::Domains;
 use crate::placement::quorum::WriteQuorum;
 use crate::types::checksum::Digest;
-use crate::types::id::{BlobId, ChunkId, Epoch, GroupIndex, NodeId, StoreId};
+use crate::types::id::{BlobId, BootId, ChunkId, Epoch, GroupIndex, NodeId, StoreId};
 use crate::types::position::LogPosition;
 use crate::types::time::ClusterTime;
 use crate::types::unit::ChunkSize;
@@ -144,6 +144,15 @@ pub enum Permission<'a> {
         client: &'a str,
         /// The digest of the chunk's id, the ranges, and how the node gets them.
         request: Digest,
+    },
+    /// A client can write the records of a journal to one process of a storage node.
+    Journal {
+        /// The name in the client's certificate.
+        client: &'a str,
+        /// The blob of the first record.
+        first: BlobId,
+        /// The process.
+        boot: BootId,
     },
 }
 

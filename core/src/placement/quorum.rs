@@ -150,6 +150,18 @@ impl WriteQuorum {
         nodes.len() >= usize::from(self.copies) && self.shortage(nodes).is_none()
     }
 
+    /// Returns just enough of `nodes` to meet the quorum. They include the first, and prefer earlier ones.
+    #[must_use]
+    pub fn select<T: Copy>(self, nodes: &[T], domains: impl Fn(T) -> Domains) -> Option<Vec<T>> {
+        let odd_masks = (1..1_u32 << nodes.len().min(16)).step_by(2);
+        let masks = odd_masks.filter(|mask| mask.count_ones() == u32::from(self.copies));
+        let mut subsets = masks.map(|mask| {
+            let chosen = (0..nodes.len()).filter(|index| mask >> index & 1 == 1);
+            chosen.map(|index| nodes[index]).collect::<Vec<T>>()
+        });
+        subsets.find(|subset| self.is_met(&Vec::from_iter(subset.iter().copied().map(&domains))))
+    }
+
     /// Returns the first domain kind (zone, rack, host) of which `nodes` span too few, if any.
     #[must_use]
     pub fn shortage(self, nodes: &[Domains]) -> Option<DomainShortage> {

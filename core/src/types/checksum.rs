@@ -27,6 +27,13 @@ pub fn leaf_digests(bytes: &[u8]) -> impl Iterator<Item = Digest> + use<> {
     hash_each(bytes, LEAF_BYTES as usize)
 }
 
+/// Returns the checksum of the chunk whose leaves have these digests.
+#[must_use]
+pub fn checksum_of_leaves(leaves: &[Digest]) -> Digest {
+    let blocks: Vec<Digest> = block_digests(leaves).collect();
+    Digest::of(concatenate(&blocks).as_flattened())
+}
+
 /// Returns the digests of the blocks whose leaves have these digests.
 fn block_digests(leaves: &[Digest]) -> impl Iterator<Item = Digest> + use<> {
     const LIST_BYTES: usize = (BLOCK_BYTES / LEAF_BYTES) as usize * size_of::<Digest>();

@@ -111,6 +111,8 @@ impl Cost {
                 QueueRescue,
                 MountTimer,
                 FileStore,
+                FileJournal,
+                JournalReplay,
                 StreamUpload,
                 FinalStore,
                 MirrorRunner,

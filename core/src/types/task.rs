@@ -121,6 +121,8 @@ task_names! {
     SessionExpiry = "session-expiry",
     /// Expires the read leases that mounts no longer renew.
     LeaseExpiry = "lease-expiry",
+    /// Replays the journals that mounts do not return, and releases the records of ended ones.
+    JournalReplay = "journal-replay",
     /// Applies the lifecycle rules of buckets.
     Lifecycle = "lifecycle",
     /// Drops old events from the feeds, and ends silent watches and writers.
@@ -208,6 +210,8 @@ task_names! {
     FileStore = "file-store",
     /// Uploads one file while a program writes it.
     StreamUpload = "stream-upload",
+    /// Opens, folds and returns the journal of one file.
+    FileJournal = "file-journal",
     /// Releases the handle and the locks of a closed file.
     FileRelease = "file-release",
     /// Writes back all modified files before the mount exits.

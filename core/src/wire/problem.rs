@@ -18,6 +18,7 @@ use crate::placement::survival::Exposure;
 use crate::types::id::{InodeId, NodeId, NodeName};
 use crate::types::time::WallTime;
 use crate::types::unit::ByteCount;
+use crate::wire::journal::WaitingJournal;
 use crate::wire::metadata::{EventPlace, ExpiringKeys, HeldBackups, MemberFault, TargetProgress};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -200,6 +201,8 @@ pub enum Problem {
     TargetMissedEvents(String),
     /// This metadata node cannot write its audit log.
     AuditLogFails(NodeId),
+    /// These journals cannot be replayed. Only the first ones are listed.
+    JournalsWaiting(Vec<WaitingJournal>),
 }
 
 impl Problem {
@@ -280,6 +283,7 @@ impl Problem {
             Problem::StorageDisksFull(_) => ProblemKind::StorageDisksFull,
             Problem::DrainStuck(_) => ProblemKind::DrainStuck,
             Problem::RepairIndexIncomplete(_) => ProblemKind::RepairIndexIncomplete,
+            Problem::JournalsWaiting(_) => ProblemKind::JournalsWaiting,
             Problem::RevocationsFull => ProblemKind::RevocationsFull,
             Problem::SessionsNearlyFull(_) => ProblemKind::SessionsNearlyFull,
             Problem::AccessSecretLost => ProblemKind::AccessSecretLost,

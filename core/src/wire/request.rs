@@ -11,8 +11,10 @@
 
 use super::Service;
 use super::chunk::*;
+use super::journal::*;
 use super::membership::*;
 use super::metadata::*;
+use crate::model::{AbandonJournal, EndJournal, Replayed};
 use crate::placement::class::ClassPreference;
 use crate::settings::ClusterSettings;
 use crate::types::id::{HolderId, InodeId, KeyId, NodeId, Role, SessionId};
@@ -112,6 +114,11 @@ crate::requests! {
         71  change_batch          ChangeBatch               => BatchResult [Client, Metadata] Write;
         72  list_delegations      ListDelegations           => Vec<DelegationInfo> [Client, Metadata] User;
         73  report_stopped_queue  Once<ReportStoppedQueue>  => () [Client, Metadata] User;
+
+        // Journals.
+        204 open_journal            Once<OpenJournal>           => Option<JournalGrant> [Client, Metadata] Write;
+        205 end_journal             EndJournal                  => Option<Replayed>     [Client, Metadata] User;
+        206 abandon_journal         Once<AbandonJournal>        => ()                   [Admin, Metadata] Admin;
 
         // Redundancy, references and space.
         74  set_replication       Once<SetReplication>      => Replication [Client, Metadata] Manage;
@@ -306,11 +313,13 @@ crate::requests! {
 
     /// Requests to read, write, list and check chunks. Storage nodes serve them.
     pub CHUNKS: Chunks {
-        1  write_chunk     WriteChunk     => WriteReply        [Client, Gateway] Token;
+        1  write_chunk     WriteChunk     => WriteReply        [Client, Gateway, Metadata] Token;
         2  read_chunk      ReadChunks     => ReadAnswer        [Client, Gateway, Storage] Token;
         3  held_chunks     HeldChunks     => HeldChunkList     [Client] Token;
         4  check_copies    CheckCopies    => CheckedCopies     [Client] Token;
         5  read_ranges     ReadRanges     => ReadAnswer        [Client] Token;
+        6  write_journal   WriteJournal   => u32               [Client] Token;
+        7  close_journal   CloseJournal   => ClosedJournal     [Metadata] Role;
     }
 
     /// Requests to store replicas of chunks. Storage nodes serve them for other storage nodes.
@@ -496,10 +505,10 @@ mod tests {
     /// An unknown request is named `other`, and permitted to every role that uses its service.
     #[test]
     fn an_unknown_request_is_permitted_to_the_users_of_its_service_and_has_no_name_of_its_own() {
-        // No request has the number 250. Metadata nodes do not use the chunk service.
+        // No request has the number 250. Hosts do not use the chunk service.
         assert_eq!((CHUNKS.name(ReadChunks::METHOD), CHUNKS.name(250)), ("read_chunk", "other"));
         assert_eq!(
-            [Role::Client, Role::Storage, Role::Metadata].map(|role| CHUNKS.permits(role, 250)),
+            [Role::Client, Role::Storage, Role::Host].map(|role| CHUNKS.permits(role, 250)),
             [true, true, false]
         );
         assert!(!MEMBERSHIP.permits(Role::Client, Register::METHOD));

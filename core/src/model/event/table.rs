@@ -685,6 +685,14 @@ events! {
         /// True if the user no longer has a password.
         is_removed: bool,
     } => format!("{by} {} the password of {user}", if *is_removed { "removed" } else { "set" });
+
+    /// A journal was replayed without some of its records, so synced writes may be lost.
+    JournalIncomplete(session) {
+        /// The user of the mount that wrote the journal.
+        user: String,
+        /// The file.
+        place: EventPlace [rename = "file"],
+    } => format!("{place} may lack the last writes that {user}'s mount synced to its journal");
 }
 
 /// Returns a phrase such as ` and 2 others`, or nothing if there are none.

@@ -1,7 +1,7 @@
 //! Requests of clients that cache metadata under [read leases](crate::lease::read_lease).
 
 use super::{EntryPage, FileInfo, ForwardRequest, FoundEntry, OpenedEntry};
-use crate::format::FormatLevel;
+use crate::format::{Added, FormatLevel};
 use crate::types::id::{DelegationId, HolderId, InodeId, MountId, RequestId};
 use crate::types::name::{FileName, NameBytes};
 use serde::{Deserialize, Serialize};
@@ -262,4 +262,6 @@ pub struct HolderReply {
     pub grants: LeaseGrants,
     /// The leases that the holder must drop before it uses the reply.
     pub recalls: Recalls,
+    /// The number of log entries that had changed the metadata when the leader replied.
+    pub changes: Added<{ FormatLevel::RELEASE_0_5.0 }, u64>,
 }

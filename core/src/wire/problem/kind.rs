@@ -42,6 +42,7 @@ problem_kinds! {
     RevocationsAwaited     "revocations_awaited"       Unavailable Leader;
     RightsUnconfirmed      "rights_unconfirmed"        Unavailable Leader;
     ChunksUnavailable      "chunks_unavailable"        DataAtRisk  Leader;
+    JournalsWaiting        "journals_waiting"          DataAtRisk  Leader;
     ChunksWithLastCopy     "chunks_with_last_copy"     DataAtRisk  Leader;
     HistoryRefused         "history_refused"           DataAtRisk  Leader;
     MetadataEntriesLost    "metadata_entries_lost"     DataAtRisk  Leader;

@@ -108,8 +108,10 @@ pub use commit::checked::{CheckedCommit, CheckedUpload};
 pub use commit::resume::{OpenGroup, TakeOverUpload};
 pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, small_file_placement};
 pub use commit::upload::{CreateUpload, CreatedUpload};
+pub use delegation::journal::{GrantJournal, JournalEnd, ReleaseJournals, journals};
 pub use delegation::lifetime::{ForgetDelegations, RevokeDelegation};
 pub use delegation::query::{changed_delegations, delegations, has_delegations, list_delegations};
+pub use delegation::replay::{ReplayJournal, ReplayTarget, StoredRecord, replay_target};
 pub use dfs_core::model::{ExpireSession, ForgetLocks, ForgetSessions};
 pub use feed::expiry::{ExpireFeeds, due_feed_expiries};
 pub use feed::moved::list_moved_files;
@@ -189,7 +191,8 @@ pub use read_lease::conflict::{MountOrigin, delegation_conflicts, entry_conflict
 pub use read_lease::invalidation::{AppliedChange, Invalidation, LeasePath, ReadSet};
 pub use read_lease::read_set::TrackedView;
 pub use record::{
-    Caller, DelegationRecord, HistoryProgress, NodeRecord, ProviderRecord, ReservedIds, TrashKey,
+    Caller, Closing, DelegatedJournal, DelegationRecord, HistoryProgress, JournalNode,
+    JournalPhase, JournalRecord, NodeRecord, PlacedNode, ProviderRecord, ReservedIds, TrashKey,
 };
 pub use record::{DeliveryCursor, TargetRecord};
 pub use reference::abandon::AbandonReference;

@@ -2,9 +2,11 @@
 
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::TokenSecret;
+use dfs_core::model::{AbandonJournal, EndJournal};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::time::WallTime;
 use dfs_core::wire::chunk::*;
+use dfs_core::wire::journal::*;
 use dfs_core::wire::membership::*;
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::{BACKUPS, CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};

@@ -87,7 +87,9 @@ impl WaitPolicy {
         }
 
         self.begin_wait()?;
-        leases.wait_for_returns(&conflicts).await?;
+        leases
+            .wait_for_ends(conflicts.iter().map(|conflict| conflict.delegation).collect())
+            .await?;
 
         // Waiting requests resume in any order, so a cancelled change could undo its successor.
         if self.request.as_ref().is_some_and(|request| request.exchange.is_abandoned()) {

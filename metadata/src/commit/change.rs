@@ -7,19 +7,20 @@ use super::{extent_map, multipart, small_file, upload};
 use crate::blob::completion;
 use crate::inode::version::ContentChange;
 use crate::inode::{bucket, description, facts, inodes, need, quota, unfinished, version};
-use crate::record::{ExtentTotals, InodeBody, InodeRecord};
+use crate::record::{ExtentRecord, ExtentTotals, InodeBody, InodeRecord};
 use crate::session::claim;
-use crate::state::{BLOBS, QuotaAllowance, Transaction};
+use crate::state::{BLOBS, JOURNALLED, QuotaAllowance, Transaction};
 use crate::table::MetadataError;
 use crate::tree::{class, path};
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, REPLICATED_GROUPS_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
-    AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileTarget,
-    FileType, NewInode, WriterState, depends_on_bytes, is_outdated_by_edit,
+    AttributeChange, Commit, CommitMode, CommitTarget, Committed, DelegationConflict, EditedRange,
+    Expect, FileInfo, FileTarget, FileType, NewInode, RangeSource, WriterState, depends_on_bytes,
+    is_outdated_by_edit,
 };
-use dfs_core::types::id::{InodeId, Revision};
+use dfs_core::types::id::{BlobNumber, InodeId, Revision};
 use dfs_core::types::name::FileName;
 
 /// Creates or edits a file with the content of a commit.
@@ -157,6 +158,38 @@ fn store(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Committed, 
     Ok(committed)
 }
 
+/// Writes extents of the new `blobs` into a file, as one revision. They must be in file order.
+///
+/// Returns the file without its name.
+pub fn write_extents(
+    tx: &mut Transaction<'_>,
+    id: InodeId,
+    blobs: &[BlobNumber],
+    extents: Vec<ExtentRecord>,
+    attributes: AttributeChange,
+) -> Result<FileInfo, MetadataError> {
+    let old = inodes::referred(&tx.state, id)?;
+    let old_size = old.version().map_or(0, |version| version.size);
+    let size = extents.last().map_or(0, |last| last.span.end()).max(old_size);
+
+    // The ranges only cut the old bytes out.
+    let hole = |extent: &ExtentRecord| EditedRange { span: extent.span, source: RangeSource::Hole };
+    let commit: CheckedCommit = Commit {
+        ranges: extents.iter().map(hole).collect(),
+        mode: CommitMode::InPlace,
+        is_unfinished: old.unfinished.is_some(),
+        attributes,
+        ..Commit::whole(CommitTarget::Inode(id), Expect::Any, size)
+    };
+
+    let content = NewContent::new(tx, &commit, None)?.with_extents(extents);
+    let committed = edit(tx, content, id, FileName::of_nameless(id), old)?;
+    for &blob in blobs {
+        class::assign(tx, blob, &commit.target)?;
+    }
+    Ok(committed.file)
+}
+
 /// Fails unless the commit's mode, target, base and precondition are consistent.
 fn check_fields(commit: &CheckedCommit) -> Result<(), Refusal> {
     let Commit { ref target, base, expect, mode, size, attributes, ref ranges, .. } = *commit;
@@ -239,6 +272,19 @@ fn edit(
     bucket::check_editable(tx, &old)?;
 
     let commit = content.commit;
+
+    // A commit that a mount has given up may arrive late. Unless it expects a revision, it could
+    // pass for the fold of records that the mount has written since.
+    let is_unconditional =
+        !matches!(commit.expect, Expect::Revision(_)) && commit.mode != CommitMode::Merge;
+    if is_unconditional
+        && tx.counters.delegations.total > 0
+        && let Some(delegation) = tx.get(JOURNALLED, id)?
+    {
+        let conflict = DelegationConflict { delegation, directory: id, is_tree: false };
+        return Err(Refusal::Delegated(vec![conflict]).into());
+    }
+
     let NewVersion { mut version, crowded } = match commit.mode {
         CommitMode::Replace => content.replace(tx, id, *redundancy, content.base(tx)?.as_ref())?,
         CommitMode::InPlace | CommitMode::Append => content.add(tx, id, *redundancy, current)?,

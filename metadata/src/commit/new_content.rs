@@ -155,7 +155,7 @@ impl<'c> NewContent<'c> {
         Ok(())
     }
 
-    /// Adds extents of other files, in file order. The commit must have no ranges.
+    /// Adds extents of existing blobs, in file order. The commit must have no ranges but holes.
     pub fn with_extents(self, extents: Vec<ExtentRecord>) -> NewContent<'c> {
         let added = extents
             .into_iter()
@@ -319,7 +319,9 @@ impl<'c> NewContent<'c> {
         for extent in &self.added {
             editor.insert(tx, ExtentRecord { span: shift(extent.span), ..*extent })?;
         }
-        editor.check_ranges(tx)?;
+        if !tx.request.is_replay {
+            editor.check_ranges(tx)?;
+        }
         let EditedLayout { layout, crowded } = editor.finish(tx, redundancy)?;
 
         let committed_at = tx.request.time;

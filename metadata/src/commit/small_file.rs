@@ -245,9 +245,21 @@ pub fn store(tx: &mut Transaction<'_>, small: &SmallBlob) -> Result<BlobRecord, 
     (1..=REPLICATION_MAX).contains(&replication).ok_or(Refusal::Malformed)?;
 
     let group = build_group(tx, nodes, replication, chunk, chunk_size)?;
-    tx.put_group(blob.number, CHUNK.group(), &group, replication)?;
+    create(tx, blob, chunk_size, replication, &group, chunk.length)
+}
 
-    let state = BlobState::Stored { length: chunk.length.into(), first_user: None };
+/// Records a blob whose only chunk has `length` bytes, and is described by `group`.
+pub fn create(
+    tx: &mut Transaction<'_>,
+    blob: BlobId,
+    chunk_size: ChunkSize,
+    replication: u8,
+    group: &GroupRecord,
+    length: u32,
+) -> Result<BlobRecord, MetadataError> {
+    tx.put_group(blob.number, CHUNK.group(), group, replication)?;
+
+    let state = BlobState::Stored { length: length.into(), first_user: None };
     let record = BlobRecord {
         random: blob.random,
         chunk_size,

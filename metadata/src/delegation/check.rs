@@ -3,14 +3,14 @@
 use super::revocation;
 use crate::cluster::query;
 use crate::inode::{bucket, fence, inodes, mark};
-use crate::record::{TreeDelegations, UserDelegations};
+use crate::record::{DelegationRecord, JournalPhase, TreeDelegations, UserDelegations};
 use crate::state::{
-    COUNTERS, DELEGATED, DELEGATED_TREES, DELEGATION_INDEX, DELEGATIONS, REVOKED_DIRECTORIES,
-    USED_NAMES, USER_DELEGATIONS,
+    COUNTERS, DELEGATED, DELEGATED_TREES, DELEGATION_INDEX, DELEGATIONS, JOURNALLED, JOURNALS,
+    REVOKED_DIRECTORIES, USED_NAMES, USER_DELEGATIONS,
 };
 use crate::table::{DamagedRecord, StateError, StateReader};
 use crate::tree::path;
-use dfs_core::types::id::InodeId;
+use dfs_core::types::id::{DelegationId, InodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that the tables of delegations agree with each other, and with the directory tree.
@@ -31,11 +31,16 @@ pub fn check_delegations(view: &dyn StateReader) -> Result<(), StateError> {
     let stored_names = USED_NAMES.range(..).keys(view, usize::MAX)?;
     require(stored_names.len() == name_count as usize, COUNTERS.damaged(()))?;
 
+    check_journals(view, &records)?;
+
     let mut users = BTreeMap::<String, UserDelegations>::new();
     for (id, record) in records {
         let directory_count = directories.iter().filter(|(_, other)| *other == id).count();
         let index_count = index.iter().filter(|(other, _)| *other == id).count();
-        let other_of_mount = users.entry(record.user).or_default().0.insert(record.mount, id);
+        let other_of_mount = match *record.journal {
+            Some(_) => None,
+            None => users.entry(record.user).or_default().0.insert(record.mount, id),
+        };
 
         let is_sound = id <= counts.last_id
             && other_of_mount.is_none()
@@ -77,6 +82,33 @@ pub fn check_delegations(view: &dyn StateReader) -> Result<(), StateError> {
         require(is_sound, DELEGATED.damaged(directory))?;
     }
     Ok(())
+}
+
+/// Checks that open journals, their delegations and their files lead to each other.
+fn check_journals(
+    view: &dyn StateReader,
+    records: &[(DelegationId, DelegationRecord)],
+) -> Result<(), StateError> {
+    let mut files = BTreeMap::new();
+    for (number, journal) in JOURNALS.range(..).rows(view, usize::MAX)? {
+        let JournalPhase::Open(id) = journal.phase else { continue };
+        let record = DELEGATIONS.referred(view, id)?;
+        let file = inodes::referred(view, journal.file)?;
+        let is_sound = record.journal.is_some_and(|own| own.number == number)
+            && !record.is_revoked
+            && file.links() == 1
+            && file.first_link().is_some_and(|link| link.directory == record.first_directory)
+            && path::ancestors_of(view, journal.file)?
+                .into_iter()
+                .all(|root| DELEGATION_INDEX.contains(view, (id, root)).is_ok_and(|is_in| is_in))
+            && files.insert(journal.file, id).is_none();
+        require(is_sound, JOURNALS.damaged(number))?;
+    }
+
+    let open_count = records.iter().filter(|(_, record)| record.journal.is_some()).count();
+    let stored_files = JOURNALLED.range(..).rows(view, usize::MAX)?;
+    let is_sound = open_count == files.len() && files.into_iter().eq(stored_files);
+    Ok(require(is_sound, JOURNALLED.damaged(InodeId::ROOT))?)
 }
 
 fn require(is_sound: bool, row: DamagedRecord) -> Result<(), DamagedRecord> {

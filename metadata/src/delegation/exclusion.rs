@@ -3,7 +3,7 @@
 //! The checks run around every command, so that no command can forget them.
 
 use super::write_set::WriteSet;
-use super::{index, lifetime, query, revocation};
+use super::{index, journal, lifetime, query, revocation};
 use crate::state::{DELEGATED, DELEGATIONS, Transaction};
 use crate::table::MetadataError;
 use dfs_core::model::DelegationConflict;
@@ -35,7 +35,7 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     check_covered(tx, &writes)?;
 
     let own_id = lifetime::of_sender(tx)?.map(|(id, _)| id);
-    let mut conflicts = Vec::new();
+    let mut conflicts = journal::conflicts(tx, &writes)?;
     for &directory in &writes.directories {
         if let Some(delegation) = tx.get(DELEGATED, directory)?.filter(|id| Some(*id) != own_id) {
             conflicts.push(DelegationConflict { delegation, directory, is_tree: false });
@@ -43,9 +43,13 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     }
 
     for &directory in &writes.trees {
-        for (delegation, _) in query::in_tree(&tx.state, directory)? {
+        for (delegation, record) in query::in_tree(&tx.state, directory)? {
             // A mount may move its own directories, if their new ancestors fit in the index.
-            if Some(delegation) != own_id || !index::add_path(tx, delegation, directory)? {
+            let is_own = Some(delegation) == own_id
+                || (record.journal.is_some()
+                    && record.belongs_to(&tx.request.user, tx.request.mount)
+                    && writes.moved_directories.contains(&directory));
+            if !is_own || !index::add_path(tx, delegation, directory)? {
                 conflicts.push(DelegationConflict { delegation, directory, is_tree: true });
             }
         }
@@ -54,6 +58,7 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
         return Err(Refusal::Delegated(conflicts).into());
     }
 
+    journal::close_withdrawn(tx, &writes)?;
     revocation::record(tx, &writes, own_id)?;
     for directory in writes.removed_directories {
         index::remove_directory(tx, directory)?;

@@ -3,12 +3,13 @@
 //! A mount acknowledges a deferred change before the cluster has seen it. So it gets no directory
 //! in which such a change is likely to be refused.
 
-use super::{index, lifetime, revocation};
+use super::{index, lifetime, query, revocation};
 use crate::inode::requester::Requester;
 use crate::inode::{acceptance, bucket, description, fence, inodes, mark, quota};
 use crate::record::DelegationRecord;
 use crate::state::{DELEGATED, LEASE_HOLDERS, Transaction, USERS};
 use crate::table::{MetadataError, StateError, StateReader};
+use dfs_core::format::FormatLevel;
 use dfs_core::limit::{
     DELEGATED_DIRECTORIES_MAX, DELEGATION_FREE_BYTES_MIN, DELEGATION_FREE_FILES_MIN,
     DIRECTORY_REVOCATIONS_MAX, INDEXED_DIRECTORIES_MAX,
@@ -55,6 +56,7 @@ pub fn extend(
                 first_directory: directory,
                 indexed_directories: 0,
                 used_names: 0,
+                journal: None.into(),
             };
             lifetime::begin(tx, &record)?;
         }
@@ -137,13 +139,24 @@ fn is_available(tx: &Transaction<'_>, directory: InodeId) -> Result<bool, StateE
         return Ok(false);
     }
 
-    let marked = mark::above(view, directory)?;
-    let requester = Requester::of(tx)?;
-    Ok(requester.in_directory(view, directory)?.has(Right::Write)
-        && acceptance::refusing_bucket(view, &requester, directory)?.is_none()
-        && bucket::versioned_among(view, &marked)?.is_none()
-        && !fence::has_read_only(view, &marked)?
+    let is_own = |record: &DelegationRecord| record.belongs_to(&tx.request.user, tx.request.mount);
+    let has_journals = tx.state.level >= FormatLevel::RELEASE_0_5;
+    Ok(!(has_journals && query::has_foreign_journal(view, directory, is_own)?)
+        && may_write(view, &Requester::of(tx)?, directory)?
         && !is_quota_scarce(view, directory)?)
+}
+
+/// Returns true if a user may change the files in a directory, and nothing makes them immutable.
+pub(super) fn may_write(
+    view: &dyn StateReader,
+    requester: &Requester,
+    directory: InodeId,
+) -> Result<bool, StateError> {
+    let marked = mark::above(view, directory)?;
+    Ok(requester.in_directory(view, directory)?.has(Right::Write)
+        && acceptance::refusing_bucket(view, requester, directory)?.is_none()
+        && bucket::versioned_among(view, &marked)?.is_none()
+        && !fence::has_read_only(view, &marked)?)
 }
 
 fn describe_directory(

@@ -72,6 +72,10 @@ pub fn end(tx: &mut Transaction<'_>, id: DelegationId) -> Result<(), StateError>
     tx.counters.delegations.total -= 1;
     tx.counters.delegations.revoked -= u32::from(record.is_revoked);
 
+    if record.journal.is_some() {
+        return Ok(());
+    }
+
     let mut mounts = USER_DELEGATIONS.referred(&tx.state, record.user.clone())?;
     mounts.0.remove(&record.mount);
     if mounts.0.is_empty() {
@@ -82,17 +86,21 @@ pub fn end(tx: &mut Transaction<'_>, id: DelegationId) -> Result<(), StateError>
     Ok(())
 }
 
-/// Ends all delegations in a recovery, which may have lost changes in their directories.
+/// Ends the delegations of directories in a recovery, which may have lost changes there.
 pub fn remove_all(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     for id in index::in_tree(&tx.state, InodeId::ROOT)? {
-        end(tx, id)?;
+        if DELEGATIONS.referred(&tx.state, id)?.journal.is_none() {
+            end(tx, id)?;
+        }
     }
     Ok(())
 }
 
 /// Executes [`RevokeDelegation`].
 pub fn revoke(tx: &mut Transaction<'_>, command: &RevokeDelegation) -> Result<(), MetadataError> {
-    let Some(mut record) = tx.get(DELEGATIONS, command.id)?.filter(|record| !record.is_revoked)
+    let Some(mut record) = tx
+        .get(DELEGATIONS, command.id)?
+        .filter(|record| !record.is_revoked && record.journal.is_none())
     else {
         return Ok(());
     };

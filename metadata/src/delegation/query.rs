@@ -5,7 +5,7 @@ use crate::access::Access;
 use crate::cluster::query::counters;
 use crate::inode::{description, inodes};
 use crate::record::DelegationRecord;
-use crate::state::{DELEGATED, DELEGATIONS};
+use crate::state::{DELEGATED, DELEGATIONS, JOURNALLED};
 use crate::table::{MetadataError, StateError, StateOverlay, StateReader};
 use dfs_core::limit::DELEGATIONS_PAGE_MAX;
 use dfs_core::model::{EventPlace, FileTarget};
@@ -54,6 +54,26 @@ pub fn of_directory(
     Ok(Some((id, DELEGATIONS.referred(view, id)?)))
 }
 
+/// Returns the delegation of a file that has an open journal.
+pub fn of_file(
+    view: &dyn StateReader,
+    file: InodeId,
+) -> Result<Option<(DelegationId, DelegationRecord)>, StateError> {
+    let Some(id) = JOURNALLED.get(view, file)? else { return Ok(None) };
+    Ok(Some((id, DELEGATIONS.referred(view, id)?)))
+}
+
+/// Returns true if another mount has the journal of a file directly in a directory.
+pub fn has_foreign_journal(
+    view: &dyn StateReader,
+    directory: InodeId,
+    is_own: impl Fn(&DelegationRecord) -> bool,
+) -> Result<bool, StateError> {
+    Ok(in_tree(view, directory)?.iter().any(|(_, record)| {
+        record.journal.is_some() && record.first_directory == directory && !is_own(record)
+    }))
+}
+
 /// Returns the delegations that may be in force at or below a directory.
 pub fn in_tree(
     view: &dyn StateReader,
@@ -74,7 +94,11 @@ pub fn place_of(
     view: &dyn StateReader,
     record: &DelegationRecord,
 ) -> Result<EventPlace, StateError> {
-    let id = record.first_directory;
+    place(view, record.first_directory)
+}
+
+/// Returns a file or directory for an event, named by its number if it is gone.
+pub fn place(view: &dyn StateReader, id: InodeId) -> Result<EventPlace, StateError> {
     Ok(match inodes::get(view, id)? {
         Some(inode) => EventPlace::new(id, &description::path_bytes_of(view, id, &inode)?),
         None => EventPlace::new(id, FileName::of_nameless(id).as_bytes()),
@@ -91,7 +115,9 @@ pub fn list_delegations(
 ) -> Result<Vec<DelegationInfo>, MetadataError> {
     let is_observer = access.require_observer().is_ok();
     let records = delegations(access.view)?.into_iter().filter(|(id, record)| {
-        Some(*id) > request.after && (is_observer || access.owns(&record.user))
+        Some(*id) > request.after
+            && record.journal.is_none()
+            && (is_observer || access.owns(&record.user))
     });
 
     let mut page = Vec::new();

@@ -33,6 +33,8 @@ pub struct WriteSet {
     pub removed_directories: Vec<InodeId>,
     /// True if a file with several names or none has changed. No delegation covers such a file.
     pub has_uncovered_file: bool,
+    /// The changed files that had one name, each with true if it has no longer just that name.
+    pub files: Vec<(InodeId, bool)>,
 }
 
 impl WriteSet {
@@ -99,6 +101,10 @@ impl WriteSet {
         }
 
         if old.directory().is_none() {
+            if old.links() == 1 {
+                self.files.push((id, new.is_none_or(|new| new.place != old.place)));
+            }
+
             let is_touched = new.is_some_and(|new| new.changed != old.changed);
             self.has_uncovered_file |= is_touched && old.links() == 0;
             for file in new.into_iter().chain([old]) {

@@ -43,6 +43,7 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
         match &record.mirror {
             // The request comes from this mirror's own sync round.
             Some(mirror) if is_own(tx, mirror) => round_root = Some(root),
+            Some(_) if tx.request.is_replay => {}
             Some(mirror) => mirror.check_writable()?,
             None => {}
         }

@@ -10,10 +10,11 @@ mod tests;
 use super::read_lease::{LeaseOwner, Penalties, ReadLeaseTable};
 use crate::read_lease::conflict::MountOrigin;
 use crate::read_lease::invalidation::LeasePath;
-use crate::record::DelegationRecord;
+use crate::record::{Closing, DelegatedJournal, DelegationRecord};
 use dfs_core::limit::{
-    CHARGED_RETURN_MAX, DELEGATION_RETURN_MAX, DIRECTORY_BAR_TIME, PROMPT_RETURN,
-    REVOKED_DELEGATION_KEPT, TREE_BAR_TIME, WRITE_BACK_RETURN_MAX,
+    CHARGED_RETURN_MAX, DELEGATION_RETURN_MAX, DIRECTORY_BAR_TIME, JOURNAL_AGE_MAX,
+    JOURNAL_RETURN_MAX, PROMPT_RETURN, REVOKED_DELEGATION_KEPT, TREE_BAR_TIME,
+    WRITE_BACK_RETURN_MAX,
 };
 use dfs_core::model::{DelegationConflict, DelegationMode};
 use dfs_core::types::id::{DelegationId, HolderId, InodeId};
@@ -33,6 +34,9 @@ pub struct DelegationTable {
     penalties: Penalties,
     recall_count: u64,
     revocation_count: u64,
+    /// Number of journals that were closed because their mounts lost a right.
+    withdrawal_count: u64,
+    journal_count: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -44,6 +48,11 @@ struct ActiveDelegation {
     recalled_at: Option<Duration>,
     /// When a request first had to wait for it.
     awaited_since: Option<Duration>,
+    journal: Option<DelegatedJournal>,
+    /// When this leader first saw it.
+    seen_at: Duration,
+    /// The table's count of withdrawals with that of this journal, or zero.
+    withdrawal: u64,
 }
 
 /// The kind of request that has met another mount's delegation.
@@ -66,6 +75,10 @@ pub struct DelegationStatistics {
     pub revocations: u64,
     /// Number of mounts and users that get no delegations, because they kept others waiting.
     pub bans: usize,
+    /// Number of open journals. They are among the active delegations.
+    pub open_journals: usize,
+    /// Number of journals that this leader has seen.
+    pub journals: u64,
 }
 
 /// The directories, or the roots of trees, for which requests wait or have recently waited.
@@ -105,7 +118,12 @@ impl Bars {
 
 impl ActiveDelegation {
     fn is_overdue(&self, now: Duration) -> bool {
+        if self.journal.is_some_and(|journal| journal.closing.is_some()) {
+            return true;
+        }
+
         let return_time = match self.mode {
+            _ if self.journal.is_some() => JOURNAL_RETURN_MAX,
             DelegationMode::NewFiles => DELEGATION_RETURN_MAX,
             DelegationMode::WriteBack => WRITE_BACK_RETURN_MAX,
         };
@@ -114,7 +132,8 @@ impl ActiveDelegation {
 
     /// Charges the wait for this delegation, while it counts towards a ban.
     fn charge(&self, penalties: &mut Penalties, leases: &ReadLeaseTable, now: Duration) {
-        let Some(since) = self.awaited_since else { return };
+        // The leader replays a journal itself, so a long wait for one is not the mount's fault.
+        let Some(since) = self.awaited_since.filter(|_| self.journal.is_none()) else { return };
         let late_at = since + PROMPT_RETURN;
         if now <= late_at || now > since + CHARGED_RETURN_MAX {
             return;
@@ -137,7 +156,15 @@ impl DelegationTable {
         now: Duration,
     ) {
         match record {
-            Some(DelegationRecord { user, mount, holder, mode, is_revoked: false, .. }) => {
+            Some(DelegationRecord {
+                user,
+                mount,
+                holder,
+                mode,
+                is_revoked: false,
+                journal,
+                ..
+            }) => {
                 let owner = MountOrigin { user, mount };
                 let delegation = ActiveDelegation {
                     owner,
@@ -145,8 +172,19 @@ impl DelegationTable {
                     mode,
                     recalled_at: None,
                     awaited_since: None,
+                    journal: None,
+                    seen_at: now,
+                    withdrawal: 0,
                 };
-                self.active.entry(id).or_insert(delegation);
+
+                let active = self.active.entry(id).or_insert(delegation);
+                self.journal_count += u64::from(active.journal.is_none() && journal.is_some());
+                active.journal = *journal;
+                let closing = journal.and_then(|journal| journal.closing);
+                if closing == Some(Closing::Withdrawn) && active.withdrawal == 0 {
+                    self.withdrawal_count += 1;
+                    active.withdrawal = self.withdrawal_count;
+                }
             }
             Some(_) => {
                 self.revocation_count += u64::from(self.is_active(id));
@@ -229,8 +267,38 @@ impl DelegationTable {
     /// Returns the delegations that must be revoked, with their owners.
     #[must_use]
     pub fn overdue(&self, now: Duration) -> BTreeMap<DelegationId, MountOrigin> {
-        let delegations = self.active.iter().filter(|(_, delegation)| delegation.is_overdue(now));
-        delegations.map(|(id, delegation)| (*id, delegation.owner.clone())).collect()
+        let mut delegations = Vec::from_iter(&self.active);
+        delegations.retain(|(_, active)| active.journal.is_none() && active.is_overdue(now));
+        delegations.into_iter().map(|(id, active)| (*id, active.owner.clone())).collect()
+    }
+
+    /// Returns the journals that must be replayed.
+    #[must_use]
+    pub fn overdue_journals(&self, now: Duration) -> Vec<DelegatedJournal> {
+        let delegations = self.active.values().filter(|delegation| delegation.is_overdue(now));
+        delegations.filter_map(|delegation| delegation.journal).collect()
+    }
+
+    /// Returns true if a journal has lived so long that it must be recalled.
+    #[must_use]
+    pub fn is_old(&self, id: DelegationId, now: Duration) -> bool {
+        self.active.get(&id).is_some_and(|active| now >= active.seen_at + JOURNAL_AGE_MAX)
+    }
+
+    /// Returns how many journals were closed because their mounts lost a right.
+    #[must_use]
+    pub fn withdrawal_count(&self) -> u64 {
+        self.withdrawal_count
+    }
+
+    /// Returns the open ones among those journals, except the first `count`.
+    #[must_use]
+    pub fn withdrawn_after(&self, count: u64) -> Vec<DelegationId> {
+        if count == self.withdrawal_count {
+            return Vec::new();
+        }
+        let delegations = self.active.iter().filter(|(_, active)| active.withdrawal > count);
+        delegations.map(|(id, _)| *id).collect()
     }
 
     /// Returns a revoked delegation that is old enough to be forgotten, if there is any.
@@ -273,10 +341,9 @@ impl DelegationTable {
         leases: &ReadLeaseTable,
         now: Duration,
     ) -> bool {
-        let must_return = self
-            .active
-            .values()
-            .any(|active| active.recalled_at.is_some() && active.owner == *owner);
+        let must_return = self.active.values().any(|active| {
+            active.recalled_at.is_some() && active.owner == *owner && active.journal.is_none()
+        });
 
         leases.is_renewing(holder, &owner.user, owner.mount)
             && !self.penalties.is_banned(&owner.user, owner.mount, now)
@@ -318,6 +385,8 @@ impl DelegationTable {
             recalls: self.recall_count,
             revocations: self.revocation_count,
             bans: self.bans(now).len(),
+            open_journals: self.active.values().filter(|active| active.journal.is_some()).count(),
+            journals: self.journal_count,
         }
     }
 }

@@ -31,6 +31,9 @@ impl Command {
             | Command::AdvanceCensus(_)
             | Command::RevokeDelegation(_)
             | Command::ForgetDelegations(_)
+            | Command::ReplayJournal(_)
+            | Command::AbandonJournal(_)
+            | Command::ReleaseJournals(_)
             | Command::AddLeaseHolder(_)
             | Command::RemoveLeaseHolders(_)
             | Command::RecordScan(_)
@@ -114,6 +117,11 @@ impl Command {
             Command::AddWatch(add) => watch::may_watch(access, &add.directory, Right::Manage),
             Command::RenewWatch(renew) => watch::may_watch(access, &renew.directory, Right::List),
             Command::RemoveWatch(remove) => watch::may_remove(access, remove),
+            Command::GrantJournal(grant) => {
+                access.require(&FileTarget::Inode(grant.file), Right::Write)
+            }
+            // It affects only the sender's own journal.
+            Command::EndJournal(_) => Ok(Permit::ALL),
             Command::AddInvitation(add) => console::may_invite(access, &add.info),
             Command::CreateUpload(create) => {
                 access.may_open(create.nonce, &create.target, create.replication)

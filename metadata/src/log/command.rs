@@ -3,7 +3,7 @@
 //! Each row lists how often the command may take effect, its type, its result type, and the
 //! function that executes it. A `once` command needs a request key, so it is proposed as a
 //! [`Once`]. A `repeatable` command is either idempotent or internal to the leader. A function
-//! that is followed by `with_entry` also gets the log entry.
+//! that is followed by `with_entry` also gets the log entry, and with `with_caller` its caller.
 //!
 //! A command that a client can cause has a second line, which describes it for the audit log: the
 //! fields to show, and a format string with its arguments. Never list a field that holds a secret.
@@ -36,7 +36,9 @@ use crate::commit::small_file::{self, ReserveIds};
 use crate::commit::upload::{self, CreateUpload, CreatedUpload};
 use crate::commit::{admission, change, extent_map, multipart};
 use crate::delegation;
+use crate::delegation::journal::{self, GrantJournal, JournalEnd, ReleaseJournals};
 use crate::delegation::lifetime::{ForgetDelegations, RevokeDelegation};
+use crate::delegation::replay::{self, ReplayJournal};
 use crate::feed::expiry::ExpireFeeds;
 use crate::feed::watch::{self, RenewWatch};
 use crate::feed::writer;
@@ -57,7 +59,7 @@ use crate::mirror::{self, copy, role, round, setup};
 use crate::notification::delivery::{self, RecordDelivery};
 use crate::notification::{rule, target};
 use crate::object;
-use crate::record::ReservedIds;
+use crate::record::{JournalRecord, ReservedIds};
 use crate::reference::abandon::{self, AbandonReference};
 use crate::reference::copies;
 use crate::replica::census::{self, AdvanceCensus};
@@ -88,14 +90,14 @@ use dfs_core::limit::{
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::model::{
-    AbandonedReference, AbortMultipart, AbortUpload, AcceptBucket, AccessKeyInfo, AddUser,
-    AddWatch, AdmitKey, AdvanceCoding, AdvanceMirror, AppliedClass, ApplyClass, BatchResult,
-    BindUser, BucketInfo, CacheClaim, Change, ChangeBucket, ChangeGrant, ChangeMirror,
+    AbandonJournal, AbandonedReference, AbortMultipart, AbortUpload, AcceptBucket, AccessKeyInfo,
+    AddUser, AddWatch, AdmitKey, AdvanceCoding, AdvanceMirror, AppliedClass, ApplyClass,
+    BatchResult, BindUser, BucketInfo, CacheClaim, Change, ChangeBucket, ChangeGrant, ChangeMirror,
     ChangeObject, ChangeSettings, ChangeSnapshot, ChangeUser, ChangedGrant, ChangedGrants,
     ChangedQuota, ChangedReplication, ChangedUser, ClearHome, CommitTarget, Committed,
     CompleteMultipart, ConfirmRecovery, CreateBucket, CreateMultipart, CreateSnapshot,
     DelegationStep, DeleteFile, DeleteFiles, DeleteObject, DeleteObjects, DeletionResult,
-    DescribeHost, DirectoryInfo, DropUnusedClaims, EditSetting, EndSession, EventPlace,
+    DescribeHost, DirectoryInfo, DropUnusedClaims, EditSetting, EndJournal, EndSession, EventPlace,
     ExchangeNames, ExcuseMembers, ExpireSession, FeedCursor, FileInfo, ForgetLocks, ForgetSessions,
     Home, ImportKeySecret, KeyParent, KeySecret, ListEntry, LocateHost, MakeDirectory, MakeLink,
     MapUpload, MirrorGoal, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession,
@@ -220,6 +222,7 @@ macro_rules! commands {
         }
     };
     (@argument with_entry $entry:ident) => { $entry };
+    (@argument with_caller $entry:ident) => { &$entry.caller };
     (@type once $command:ident) => { Once<$command> };
     (@type repeatable $command:ident) => { $command };
     (@parts once $written:ident) => { (Some($written.key), $written.request) };
@@ -504,6 +507,15 @@ commands! {
         removed.as_ref().map_or("all notifications".into(), |id| format!("the notification {id:?}")),
         Vec::from_iter(added.iter().map(|new| format!("{} to {}", new.id, new.target())));
     repeatable RecordDelivery  => (),              delivery::record;
+    once       GrantJournal    => Option<JournalRecord>, journal::grant, with_caller;
+        { file, nodes } "grant the journal of inode {file} on {nodes:?}";
+    repeatable EndJournal      => JournalEnd,      journal::end_for_mount;
+        { journal, needs_replay } "end the journal {journal} (replay: {needs_replay})";
+    repeatable ReplayJournal   => (),              replay::execute;
+        { journal, end } "replay the journal {journal} up to record {end}";
+    once       AbandonJournal  => (),              journal::abandon;
+        { journal } "abandon the journal {journal}";
+    repeatable ReleaseJournals => (),              journal::release;
 
     [TRIAL]
     once       SetNote         => u64,             user_change::set_note;
@@ -605,6 +617,8 @@ impl Command {
                 DelegationStep::Keep | DelegationStep::Extend(_) => batch.changes.len(),
             },
             Command::NarrowGrants(NarrowGrants { grants, .. }) => grants.len(),
+            Command::ReplayJournal(replay) => replay.records.len() + replay.extents.len(),
+            Command::ReleaseJournals(ReleaseJournals { numbers }) => numbers.len(),
             Command::ForgetDelegations(_) => DELEGATED_DIRECTORIES_MAX,
             Command::MapUpload(MapUpload { spans, .. }) => spans.len(),
             Command::RemoveLeaseHolders(RemoveLeaseHolders { holders }) => holders.len(),

@@ -103,6 +103,7 @@ impl Command {
             | Command::ConfirmRecovery(_)
             | Command::RecordSealedSecret(_)
             | Command::RevokeDelegation(_)
+            | Command::ReplayJournal(_)
             | Command::ReportStoppedQueue(_)
             | Command::ResumeSession(_) => false,
             Command::CreateSnapshot(_)
@@ -134,6 +135,10 @@ impl Command {
             | Command::ApplyClass(_)
             | Command::CheckedBatch(_)
             | Command::ForgetDelegations(_)
+            | Command::GrantJournal(_)
+            | Command::EndJournal(_)
+            | Command::AbandonJournal(_)
+            | Command::ReleaseJournals(_)
             | Command::AddLeaseHolder(_)
             | Command::RemoveLeaseHolders(_)
             | Command::RecordScan(_)

@@ -6,6 +6,7 @@ use crate::blob::allocation::PlaceGroup;
 use crate::cluster::{event, history, request, revocation, upgrade};
 use crate::commit::upload::CreateUpload;
 use crate::delegation::exclusion;
+use crate::delegation::journal::GrantJournal;
 use crate::feed::comparison;
 use crate::inode::requester::Rules;
 use crate::inode::{fence, reclaimable};
@@ -123,7 +124,8 @@ impl Entry {
         let mut command = self.command.clone();
         match &mut command {
             // Blank out the fields that the leader fills in.
-            Command::CreateUpload(CreateUpload { nodes, random, .. }) => {
+            Command::CreateUpload(CreateUpload { nodes, random, .. })
+            | Command::GrantJournal(GrantJournal { nodes, random, .. }) => {
                 nodes.clear();
                 *random = 0;
             }

@@ -15,7 +15,7 @@ use crate::access::{Access, GrantPaths, Permit};
 use crate::delegation::query;
 use crate::inode::{description, inodes, requester};
 use crate::query::{entry, listing};
-use crate::record::{EntryTarget, InodeRecord};
+use crate::record::{DelegationRecord, EntryTarget, InodeRecord};
 use crate::table::{MetadataError, RowScan, StateError, StateReader};
 use crate::tree::{attribute, level, path};
 use dfs_core::format::encoding;
@@ -452,7 +452,11 @@ impl<'a> CandidateBuilder<'a> {
         if limit == 0 || self.is_full() || !self.rights_in(directory)?.has(Right::List) {
             return Ok(false);
         }
-        if self.is_foreign(directory)? {
+        let is_own =
+            |record: &DelegationRecord| record.belongs_to(self.access.user(), self.access.mount);
+        if self.is_foreign(directory)?
+            || (self.has_delegations && query::has_foreign_journal(self.view, directory, is_own)?)
+        {
             return Ok(false);
         }
 

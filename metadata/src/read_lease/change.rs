@@ -14,7 +14,7 @@ use crate::log::entry::{AppliedEntry, Entry, apply};
 use crate::record::{InodeRecord, MarkedDirectories};
 use crate::state::{
     ACCOUNTS, BUCKET_SETTINGS, BUCKETS, DELEGATED, ENTRIES, GRANTED_BY, GRANTED_TO, GRANTS, INODES,
-    QUOTAS, REQUESTS, REVOKED, ROOTS, UNCONFIRMED_BUCKETS, USAGE, USERS,
+    JOURNALLED, QUOTAS, REQUESTS, REVOKED, ROOTS, UNCONFIRMED_BUCKETS, USAGE, USERS,
 };
 use crate::table::{StateError, StateOverlay, StateReader};
 use crate::tree::path;
@@ -51,8 +51,9 @@ pub fn apply_tracked(
     conflict::review_refusal(view, entry, &read_set, &mut applied.outcome)?;
 
     let is_batch = matches!(entry.command, Command::CheckedBatch(_));
+    let may_delegate = is_batch || matches!(entry.command, Command::GrantJournal(_));
     let relevant_rows =
-        applied.changes.iter().filter(|(key, _)| is_batch || RowKind::of(key).is_some());
+        applied.changes.iter().filter(|(key, _)| may_delegate || RowKind::of(key).is_some());
     let mut after = StateOverlay::new(view);
     after.extend(relevant_rows.cloned().collect());
 
@@ -76,7 +77,7 @@ pub fn apply_tracked(
 /// The states before and after a log entry, and the effects that were found so far.
 struct Comparison<'v> {
     before: &'v dyn StateReader,
-    /// The new state of the tables that have a [`RowKind`], or of all tables after a batch.
+    /// The new state of the tables that have a [`RowKind`], or of all tables after a grant.
     after: &'v dyn StateReader,
     change: AppliedChange,
 }
@@ -101,6 +102,17 @@ impl Comparison<'_> {
                 {
                     let (grantee, mode) = (record.holder, record.mode);
                     self.invalidate(Invalidation::Delegated { directory, grantee, mode });
+                    self.hide(key);
+                }
+            }
+            RowKind::Journalled => {
+                let file = JOURNALLED.decode_key(key)?;
+                if let Some((_, record)) = delegation::query::of_file(self.after, file)? {
+                    // The file is cached under its directory's lease, or under one of its own.
+                    let (grantee, mode) = (record.holder, record.mode);
+                    for directory in [record.first_directory, file] {
+                        self.invalidate(Invalidation::Delegated { directory, grantee, mode });
+                    }
                     self.hide(key);
                 }
             }

@@ -6,6 +6,7 @@
 //! | the name of a subdirectory | the same, but only if the holder writes back |
 //! | the summary of a directory or file | the delegation that covers it |
 //! | a [tree](ReadScope::Tree) | all delegations in it |
+//! | the inode of a file | that file's [journal](dfs_core::journal) |
 //!
 //! Other reads of inodes conflict with nothing. They find rights, paths and immutable revisions.
 
@@ -17,7 +18,7 @@ use crate::log::command::{Command, Outcome};
 use crate::log::entry::{Entry, apply};
 use crate::read_lease::invalidation::ReadSet;
 use crate::record::{Caller, DelegationRecord};
-use crate::state::ENTRIES;
+use crate::state::{ENTRIES, INODES};
 use crate::table::{Key, ReadScope, StateError, StateReader};
 use crate::tree::path;
 use dfs_core::model::refusal::Refusal;
@@ -93,6 +94,13 @@ pub fn delegation_conflicts(
         }
     }
 
+    for file in read_set.keys.iter().filter_map(|key| inode_of(key)) {
+        if let Some((delegation, record)) = query::of_file(view, file)?
+            && is_foreign(&record)
+        {
+            conflicts.push(DelegationConflict { delegation, directory: file, is_tree: false });
+        }
+    }
     for directory in trees {
         for (delegation, record) in query::in_tree(view, directory)? {
             if is_foreign(&record) {
@@ -145,6 +153,12 @@ impl ReadDirectories {
         }
         Ok(reads)
     }
+}
+
+/// Decodes the key of an inode's row, but not that of a note.
+fn inode_of(key: &[u8]) -> Option<InodeId> {
+    let mut rest = key.strip_prefix(&[INODES.number()])?;
+    InodeId::read(&mut rest).filter(|_| rest.is_empty())
 }
 
 /// Decodes the key of an entry. Its name may come from a request, and is cut at a NUL.

@@ -15,6 +15,8 @@ pub enum RowKind {
     Evidence,
     /// A delegated directory, which only its mount may cache.
     Delegated,
+    /// A file with a journal, which only its mount may cache.
+    Journalled,
     /// The rights in a tree.
     Grants,
     /// The index that makes the directories above a grant visible.
@@ -52,6 +54,7 @@ impl RowKind {
             TableId::Inode => Some(RowKind::Inode),
             TableId::Request => Some(RowKind::Request),
             TableId::Delegated => Some(RowKind::Delegated),
+            TableId::Journalled => Some(RowKind::Journalled),
             TableId::Grants => Some(RowKind::Grants),
             TableId::GrantedBy => Some(RowKind::GrantAuthor),
             TableId::Bucket => Some(RowKind::Bucket),
@@ -97,8 +100,9 @@ impl RowKind {
             | TableId::PastUse
             | TableId::PastAbandoned
             | TableId::PastNumbers => None,
-            // A delegation matters only through its directories.
+            // A delegation matters only through its directories or its file.
             TableId::Delegation
+            | TableId::Journal
             | TableId::UserDelegations
             | TableId::DelegatedTree
             | TableId::DelegationIndex

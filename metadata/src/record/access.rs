@@ -111,6 +111,8 @@ pub enum Resource {
     OverdrawnBytes,
     /// The directories in which the user has set notifications.
     NotifyingDirectories,
+    /// Journals, including ended ones.
+    Journals,
 }
 
 impl Key for Resource {
@@ -120,8 +122,8 @@ impl Key for Resource {
 
     fn read(key: &mut &[u8]) -> Option<Resource> {
         use Resource::{
-            Buckets, DisplacedBytes, ExpiredLocks, InodeReservations, LargeResultBytes, Locks,
-            NotifyingDirectories, OverdrawnBytes, Sessions, UnreportedBytes,
+            Buckets, DisplacedBytes, ExpiredLocks, InodeReservations, Journals, LargeResultBytes,
+            Locks, NotifyingDirectories, OverdrawnBytes, Sessions, UnreportedBytes,
         };
         // The key stores the variant's index, so this list must follow the order of declaration.
         [
@@ -135,6 +137,7 @@ impl Key for Resource {
             ExpiredLocks,
             OverdrawnBytes,
             NotifyingDirectories,
+            Journals,
         ]
         .get(u32::read(key)? as usize)
         .copied()

@@ -1,7 +1,8 @@
 //! The records of [delegations](dfs_core::lease::delegation).
 
+use dfs_core::format::{Added, FormatLevel};
 use dfs_core::model::DelegationMode;
-use dfs_core::types::id::{DelegationId, HolderId, InodeId, MountId};
+use dfs_core::types::id::{BlobNumber, DelegationId, HolderId, InodeId, MountId};
 use dfs_core::types::time::FileTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,28 @@ pub struct DelegationRecord {
     pub indexed_directories: u32,
     /// Number of names that other clients have used since the revocation.
     pub used_names: u32,
+    /// Present if the delegation covers one file in `first_directory`, instead of directories.
+    pub journal: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<DelegatedJournal>>,
+}
+
+/// The journal for which a file is delegated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DelegatedJournal {
+    /// The number of the journal's first blob.
+    pub number: BlobNumber,
+    /// Why the leader must replay it without waiting for the mount, if it must.
+    pub closing: Option<Closing>,
+}
+
+/// Why a journal must be replayed at once. A later reason replaces an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Closing {
+    /// The mount cannot fold it, or the metadata was recovered.
+    Requested,
+    /// The mount may no longer write the file.
+    Withdrawn,
+    /// An administrator accepts the loss of the records that cannot be read now.
+    Abandoned,
 }
 
 impl DelegationRecord {

@@ -20,11 +20,11 @@ use super::surplus::{OtherCopies, is_surplus, is_unrecorded_parity_surplus};
 use crate::blob::generation::StoreGenerations;
 use crate::blob::group_index::groups_in_store;
 use crate::cluster::query;
-use crate::record::{BlobRecord, BlobState, ClusterRecord, Counters, GroupRecord};
-use crate::state::{BLOBS, CLUSTER, GROUPS};
+use crate::record::{BlobRecord, BlobState, ClusterRecord, Counters, GroupRecord, JournalPhase};
+use crate::state::{BLOBS, CLUSTER, GROUPS, JOURNALS};
 use crate::table::{StateError, StateReader};
 use dfs_core::limit::{INVENTORY_PAGE_MAX, REPAIR_PAGE_MAX};
-use dfs_core::model::InventoryRecord;
+use dfs_core::model::{InventoryRecord, JournalId};
 use dfs_core::placement::erasure::parity_epoch;
 use dfs_core::types::id::{BlobNumber, ChunkId, GroupId, NodeId};
 use dfs_core::wire::membership::{CheckInventory, CheckWrites, CheckedInventory, CheckedWrites};
@@ -36,7 +36,7 @@ use std::rc::Rc;
 enum Verdict {
     /// A file uses the chunk.
     Keep,
-    /// The chunk's upload is still open, or its blob is already queued for deletion.
+    /// The chunk's upload or journal is still open, or its blob is already queued for deletion.
     Pending,
     /// The replica is needed but not recorded. The node must verify and report it.
     ReadBack,
@@ -197,7 +197,14 @@ impl<'v> InventoryChecker<'v> {
         }
 
         let Some(record) = self.blob(blob.number)? else {
-            return Ok(self.judge_without_blob(replica.chunk));
+            // A replay may need a journal's record, and so may one after a recovery.
+            let journal = JOURNALS.get(self.view, JournalId::start_of(blob.number))?;
+            let is_needed = journal.is_some_and(|journal| {
+                journal.id.0.random == blob.random
+                    && !matches!(journal.phase, JournalPhase::Released(_))
+            });
+            let verdict = self.judge_without_blob(replica.chunk);
+            return Ok(if is_needed { Verdict::Pending } else { verdict });
         };
 
         // A different random part means that metadata lost in a recovery used the same blob number.

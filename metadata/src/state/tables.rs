@@ -10,13 +10,13 @@ use crate::record::{
     ChangeRecord, ChargeRecord, ClusterRecord, ConsoleSessionRecord, Counters, DelegationRecord,
     DirectoryGrants, EntryTarget, ExcusedMembers, ExpiredLocks, ExpiredSession, ExtentRecord,
     FeedRecord, FeedRow, FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexedGrant,
-    InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, LeaseHolderRecord, LossSlot,
-    MultipartRecord, NodeRecord, OldVersion, OpenWrite, OriginRecord, OriginalRecord, Overdraft,
-    PastKey, PastNumbers, PastRow, PauseRecord, ProviderRecord, RecoveryRecord, ReplacedSigners,
-    RequestRecord, Resource, RootRecord, SealedSecretRecord, SecretRecord, SessionRecord,
-    SettingsRecord, SetupEntryRecord, SetupRecord, SortedTrash, StoreCensus, TrashKey, TrashMove,
-    TrashRecord, TreeDelegations, TreeUsage, UnconfirmedBucket, UploadRecord, UserDelegations,
-    UserRecord, WatchRecord,
+    InodeRecord, InodeReservation, IssuerRecord, JournalRecord, KeptAs, KeptVersion,
+    LeaseHolderRecord, LossSlot, MultipartRecord, NodeRecord, OldVersion, OpenWrite, OriginRecord,
+    OriginalRecord, Overdraft, PastKey, PastNumbers, PastRow, PauseRecord, ProviderRecord,
+    RecoveryRecord, ReplacedSigners, RequestRecord, Resource, RootRecord, SealedSecretRecord,
+    SecretRecord, SessionRecord, SettingsRecord, SetupEntryRecord, SetupRecord, SortedTrash,
+    StoreCensus, TrashKey, TrashMove, TrashRecord, TreeDelegations, TreeUsage, UnconfirmedBucket,
+    UploadRecord, UserDelegations, UserRecord, WatchRecord,
 };
 use crate::record::{DeliveryCursor, NotificationsRecord, TargetRecord};
 use crate::repair::RecordedNeed;
@@ -411,6 +411,10 @@ tables! {
     139 TRASH_MOVES: Queue<TrashMove> => TrashMove;
     /// The location of each host that has reported a zone or a rack.
     140 HOST_LOCATIONS: Table<String, Location> => HostLocation;
+    /// The journals, by the number of their first blob.
+    170 JOURNALS: Table<BlobNumber, JournalRecord> => Journal;
+    /// The delegation of each file that has an open journal.
+    171 JOURNALLED: Table<InodeId, DelegationId> => Journalled;
     /// The watches, by user, directory and kind. The cluster's own have an empty user.
     180 WATCHES: Table<(String, NameBytes, WatchKind), WatchRecord> => Watch;
     /// The feed of each watched path, and those whose rows await deletion.
@@ -443,7 +447,8 @@ records! {
     FeedRecord, FeedRow, MovedFiles, OpenWrite, WatchRecord,
     AccessKeyRecord, AccountRecord, ArrivalRecord, BlobNumber, BlobShare, BucketInfo, BucketName,
     CensusRecord, ChargeRecord, ClusterRecord, ClusterTime, CommitNumber,
-    DelegationId, DelegationRecord, DeletedSettings, DirectoryGrants, EntryTarget, Event,
+    JournalRecord,
+    DelegationId, DeletedSettings, DirectoryGrants, EntryTarget, Event,
     ExcusedMembers, ExpiredLocks, ExpiredSession, FileClaims, FormerName, HolderId, HostDescription,
     HostRecord, IndexedGrant, InodeId, InodeReservation, InvitationInfo, IssuerRecord,
     FreedBlob, KeptAs, KeyHolder, LeaseHolderRecord, LogPosition, MultipartId,
@@ -459,6 +464,10 @@ records! {
     StoreCensus, TrashKey,
     TrashMove, TreeDelegations, TreeUsage, UnconfirmedBucket, UploadRecord, UserDelegations, ProviderRecord, ConsoleSessionRecord, String, bool,
     u64,
+}
+
+impl Record for DelegationRecord {
+    const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
 }
 
 impl Record for Counters {

@@ -75,6 +75,8 @@ pub struct RequestOrigin {
     pub directory_id: Option<InodeId>,
     /// True if the request protects data or withdraws access in a way that only a backup keeps.
     pub needs_backup: bool,
+    /// True if the request stores writes that a journal has already acknowledged.
+    pub is_replay: bool,
     /// The program for which a mount sent the request.
     pub program: Program,
 }

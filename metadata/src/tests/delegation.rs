@@ -3,6 +3,7 @@
 //! Alice and bob have all rights on `top`, and mallory has none.
 
 mod batch;
+mod journal;
 mod reads;
 mod revocation;
 

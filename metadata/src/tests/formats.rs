@@ -13,11 +13,13 @@ use dfs_core::format::{FormatLevel, at_level};
 use dfs_core::limit::{BLOCK_BYTES, CHUNKS_PER_GROUP, RANGE_BYTES};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::{Permission, StoreKey, TokenSecret};
+use dfs_core::model::{AbandonJournal, EndJournal};
 use dfs_core::placement::location::Location;
 use dfs_core::settings::{CLUSTER_SETTINGS, ClusterSettings};
 use dfs_core::types::checksum::{ChunkSums, Digest};
 use dfs_core::types::id::{GroupId, InodeId, NodeId};
 use dfs_core::wire::chunk::*;
+use dfs_core::wire::journal::*;
 use dfs_core::wire::membership::*;
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::{BACKUPS, CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
@@ -221,7 +223,7 @@ fn add_tables(catalog: &mut Catalog) {
         PAST_NUMBERS DROPPED_MAPS CENSUS STORE_CENSUS WEAK_GROUPS LEASE_HOLDERS SCANS
         SORTED_TRASH TRASH_QUEUES TRASH_LOSSES TRASH_MOVES RESERVED_REVOCATIONS SEALED_SECRET UNCONFIRMED_RECOVERY
         UNCONFIRMED_BUCKETS UNCONFIRMED_COUNT BUCKET_MODES HOST_LOCATIONS
-        TARGETS NOTIFICATIONS DELIVERIES
+        TARGETS NOTIFICATIONS DELIVERIES JOURNALS JOURNALLED
         KEY_DEADLINES PROVIDERS IDENTITIES SIGN_INS CONSOLE_SESSIONS GRANTS_NARROWED LAST_PAUSE
         WATCHES FEEDS FEED_ROWS MOVED_FILES OPEN_WRITES
     }

@@ -76,6 +76,7 @@ pub fn begin_history(
     lifetime::end_all(&mut tx)?;
     lease_holder::remove_all(&mut tx)?;
     delegation::lifetime::remove_all(&mut tx)?;
+    record.skipped.extend(delegation::journal::close_all(&mut tx)?);
     reclaimable::settle(&mut tx)?;
     role::mark_all_unconfirmed(&mut tx)?;
     host::forget_recent(&mut tx)?;

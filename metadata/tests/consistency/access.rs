@@ -111,6 +111,9 @@ fn check_allotments(tables: &StateTables) -> Result<u64, String> {
     for session in tables.expired_sessions.values() {
         count(&session.record.user, Resource::ExpiredLocks, session.record.locks);
     }
+    for journal in tables.journals.values() {
+        count(journal.caller.name(), Resource::Journals, 1);
+    }
     for user in tables.reservation_owners.values() {
         count(user, Resource::InodeReservations, 1);
     }

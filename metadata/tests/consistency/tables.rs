@@ -18,10 +18,10 @@ use dfs_core::wire::metadata::{Principal, Quota, Rights};
 use dfs_metadata::inspect::{
     BlobRecord, BlobShare, BlobState, ChangeId, ChangeRecord, Charges, Counters, DirectoryGrants,
     EntryTarget, ExpiredSession, ExtentRecord, FileClaims, FreedBlob, GroupRecord, IndexedGrant,
-    InodeBody, InodePlace, InodeRecord, InodeReservation, Marks, OldVersion, Overdraft, PastKey,
-    PastNumbers, PastRow, QueueBounds, RequestRecord, Resource, Retention, RootRecord,
-    SessionRecord, StateRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, VersionId,
-    VersionLayout, VersionRecord, record,
+    InodeBody, InodePlace, InodeRecord, InodeReservation, JournalRecord, Marks, OldVersion,
+    Overdraft, PastKey, PastNumbers, PastRow, QueueBounds, RequestRecord, Resource, Retention,
+    RootRecord, SessionRecord, StateRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord,
+    VersionId, VersionLayout, VersionRecord, record,
 };
 use dfs_metadata::repair::RecordedNeed;
 use dfs_metadata::{DelegationRecord, NodeRecord, StateError};
@@ -96,6 +96,8 @@ pub struct StateTables {
     /// The receipts by number. A receipt reports that repair created a replica.
     pub receipts: BTreeMap<u64, ReceiptRecord>,
     pub sessions: BTreeMap<SessionId, SessionRecord>,
+    /// The journals, by their first blob number.
+    pub journals: BTreeMap<BlobNumber, JournalRecord>,
     /// The directories that have snapshots.
     pub roots: BTreeMap<InodeId, RootRecord>,
     /// The root of each snapshot.
@@ -379,6 +381,9 @@ impl StateTables {
             }
             Some(StateRecord::Receipt(number, receipt)) => {
                 set_row(&mut self.receipts, number, receipt, exists)
+            }
+            Some(StateRecord::Journal(number, journal)) => {
+                set_row(&mut self.journals, number, journal, exists)
             }
             Some(StateRecord::Session(id, session)) => {
                 set_row(&mut self.sessions, id, session, exists)

@@ -2,6 +2,7 @@
 
 use super::RaftHandle;
 use dfs_core::format::FormatLevel;
+use dfs_core::limit::WITHDRAWAL_WAIT_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{BatchResult, DelegationConflict, DelegationRequest, DelegationStep, Signer};
 use dfs_metadata::lease::Contender;
@@ -9,6 +10,7 @@ use dfs_metadata::{
     self as meta, Access, Caller, CheckedBatch, LeasePath, LogCommand, Outcome, Proposal,
 };
 use futures_util::future::BoxFuture;
+use tokio::time::timeout;
 
 impl RaftHandle {
     /// Writes a command of any type, and repeats it until no delegation is in its way.
@@ -96,10 +98,21 @@ impl RaftHandle {
         self.reader.settle().await?;
         self.check_delegations(caller, proposal).await?;
 
+        let leases = self.leases()?;
+        let withdrawals = leases.with_delegations(|table, _, _| table.withdrawal_count())?;
         let applied = self.writer.write_proposal(caller.clone(), mount, proposal.clone()).await?;
         // A conflict reveals nothing, so its recall need not wait for a barrier.
         if !matches!(applied.result, Err(Refusal::Delegated(_))) {
             self.policy.pass(applied.barrier).await?;
+        }
+
+        // Storage nodes accept a journal's records until the leader has closed it there.
+        let withdrawn = leases.with_delegations(|table, _, _| table.withdrawn_after(withdrawals));
+        if let Ok(journals) = withdrawn
+            && !journals.is_empty()
+            && self.policy.begin_wait().is_ok()
+        {
+            let _ = timeout(WITHDRAWAL_WAIT_MAX, Box::pin(leases.wait_for_ends(journals))).await;
         }
         applied.result
     }
@@ -129,7 +142,10 @@ impl RaftHandle {
     }
 
     /// Recalls the delegations that have refused a write, and waits until it can be repeated.
-    async fn resolve(&self, conflicts: Vec<DelegationConflict>) -> Result<(), Refusal> {
+    ///
+    /// # Errors
+    /// Fails if this node does not lead, or if the handle must not wait.
+    pub async fn resolve(&self, conflicts: Vec<DelegationConflict>) -> Result<(), Refusal> {
         self.reader.settle().await?;
         let leases = self.leases()?;
         self.policy.resolve(&leases, conflicts, Contender::Writer).await?;

@@ -217,7 +217,10 @@ impl TermLeases {
     }
 
     /// Recalls the delegations that are in a request's way.
-    pub(in crate::raft) fn recall(
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`] if the term is over.
+    pub fn recall(
         &self,
         conflicts: &[DelegationConflict],
         contender: Contender,
@@ -232,13 +235,13 @@ impl TermLeases {
     }
 
     /// Waits until recalled delegations are returned or revoked. Fails if the term ends first.
-    pub(in crate::raft) async fn wait_for_returns(
+    pub(in crate::raft) async fn wait_for_ends(
         &self,
-        conflicts: &[DelegationConflict],
+        delegations: Vec<DelegationId>,
     ) -> Result<(), Refusal> {
         let since = self.with_state(OpenTable::now)?;
 
-        for id in conflicts.iter().map(|conflict| conflict.delegation) {
+        for id in delegations {
             let end = self.with_state(|state| {
                 let is_active = state.delegations.is_active(id);
                 is_active.then(|| state.awaited_delegations.entry(id).or_default().subscribe())

@@ -90,6 +90,7 @@ fn record(mode: DelegationMode) -> DelegationRecord {
         first_directory: DIRECTORY,
         indexed_directories: 1,
         used_names: 0,
+        journal: None.into(),
     }
 }
 

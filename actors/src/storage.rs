@@ -3,6 +3,7 @@
 pub mod backup_actor;
 pub mod chunk_store_actor;
 pub mod heartbeat;
+pub mod journal_table;
 pub mod replicator;
 pub mod revocation_store;
 pub mod scrub_actor;

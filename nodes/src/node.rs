@@ -337,6 +337,9 @@ impl RoleOpener<'_> {
             order_stripes: Default::default(),
             read_stripes: Default::default(),
             time: LastClusterTime::default(),
+            journals: Arc::default(),
+            is_stopping: Default::default(),
+            boot: BootId(world.entropy.wide_number()),
         };
 
         let revocations =
@@ -363,9 +366,9 @@ impl RoleOpener<'_> {
             revocations: Arc::new(revocations),
             roster: dfs_actors::storage::heartbeat::RosterStore::new(backups.disk.clone()),
             scrub: ScrubHandle::default(),
+            boot: node.boot,
             node,
             endpoint: endpoint.clone(),
-            boot: BootId(world.entropy.wide_number()),
             address,
             seeds,
             ready: Arc::default(),
@@ -483,6 +486,7 @@ impl Node {
                 if heartbeat.handle.leave(Instant::now() + LEAVE_WITHIN).await.is_err() {
                     tracing::info!("could not reach a leader to report the shutdown");
                 }
+                heartbeat.node.is_stopping.send_replace(true);
                 DRAIN_TRANSFERS_WITHIN
             }
         };

@@ -140,7 +140,7 @@ fn metadata_actors(parts: &Arc<NodeParts>, metadata: &MetadataParts) -> Vec<Chil
         }),
         listener(parts, routes),
         child("LeaseWatcher", &ActorSlot::new(), upkeep, |shared, scope| {
-            (LeaseWatcher, LeaseArguments { scope, raft: shared.raft, events: shared.events })
+            (LeaseWatcher, LeaseArguments { scope, node: shared })
         }),
         child("LifecycleActor", &ActorSlot::new(), metadata, |shared, scope| {
             let scans = scan_store(&shared);

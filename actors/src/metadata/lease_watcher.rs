@@ -1,10 +1,16 @@
 //! `LeaseWatcher`: expires the holders of read leases, revokes overdue delegations, and removes
 //! both from the replicated state.
 //!
+//! A second task replays and releases journals.
+//!
 //! The Raft engine owns the lease table, so a restart of this actor loses nothing. The actor
 //! receives no messages. Its task sleeps while this node has no holders or delegations.
 
+mod journals;
+mod replay;
+
 use crate::metadata::event_log::EventLog;
+use crate::metadata::namespace::MetadataParts;
 use dfs_core::limit::LEASE_BAN_TIME;
 use dfs_core::model::Decision;
 use dfs_core::model::refusal::Refusal;
@@ -39,26 +45,30 @@ pub struct LeaseWatcher;
 /// The arguments for starting a [`LeaseWatcher`].
 #[derive(Clone)]
 pub struct LeaseArguments {
-    /// Runs the task of this actor.
+    /// Runs the tasks of this actor.
     pub scope: Scope,
-    /// The Raft engine, which owns the lease table.
-    pub raft: RaftHandle,
-    /// Receives the bans of users.
-    pub events: EventLog,
+    /// The node. Its Raft engine owns the lease table.
+    pub node: MetadataParts,
 }
 
 impl Actor for LeaseWatcher {
     type Msg = LeaseMessage;
-    type State = OwnedTask<()>;
+    type State = [OwnedTask<()>; 2];
     type Arguments = LeaseArguments;
 
     async fn pre_start(
         &self,
         _: ActorRef<LeaseMessage>,
         arguments: LeaseArguments,
-    ) -> Result<OwnedTask<()>, ActorProcessingErr> {
-        let LeaseArguments { scope, raft, events } = arguments;
-        Ok(scope.spawn_permanent(TaskName::LeaseExpiry, watch(raft, events)))
+    ) -> Result<[OwnedTask<()>; 2], ActorProcessingErr> {
+        let LeaseArguments { scope, node } = arguments;
+        Ok([
+            scope.spawn_permanent(
+                TaskName::LeaseExpiry,
+                watch(node.raft.clone(), node.events.clone()),
+            ),
+            scope.spawn_permanent(TaskName::JournalReplay, journals::watch(node)),
+        ])
     }
 }
 

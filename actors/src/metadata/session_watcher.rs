@@ -307,7 +307,11 @@ async fn check(
     let message =
         |reply| SessionMessage::Check(SessionCheck { leadership, sessions, lease }, reply);
     for session in handle.slot.ask(message, Instant::now() + CHECK_INTERVAL).await? {
-        handle.end(raft, events, session, &Caller::Cluster).await?;
+        match handle.end(raft, events, session, &Caller::Cluster).await {
+            // The session has a journal, which is now recalled. A later check ends the session.
+            Err(Refusal::Delegated(_)) => {}
+            outcome => outcome?,
+        }
     }
 
     // Remove the claims of users who no longer have rights to the file.

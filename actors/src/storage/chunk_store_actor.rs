@@ -12,7 +12,7 @@ use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::meter::Meter;
 use crate::storage::storage_node::StorageNode;
 use crate::storage::transfer::{
-    check, held, ordered_write, primary_write, read, read_ranges, replica_write,
+    check, held, journal, ordered_write, primary_write, read, read_ranges, replica_write,
 };
 use dfs_core::limit::{
     COPY_CHECKS_MAX, COPY_CHECKS_PER_CLIENT_MAX, PRIMARY_WRITES_MAX, PRIMARY_WRITES_PER_CLIENT_MAX,
@@ -24,6 +24,7 @@ use dfs_core::types::task::TaskName;
 use dfs_core::wire::chunk::{
     CheckCopies, CopyChunks, HeldChunks, ReadChunks, ReadRanges, WriteChunk, WriteReplica,
 };
+use dfs_core::wire::journal::{CloseJournal, WriteJournal};
 use dfs_core::wire::request::{CHUNKS, REPLICAS};
 use dfs_core::wire::{Request, Service};
 use dfs_supervision::slot::ActorSlot;
@@ -149,6 +150,12 @@ impl ChunkStoreState {
                 (Service::Chunks, WriteChunk::METHOD) => {
                     Box::pin(primary_write::serve(node, primary_writes.permit(&peer), inbound))
                         .await;
+                }
+                (Service::Chunks, WriteJournal::METHOD) => {
+                    Box::pin(journal::serve_stream(node, inbound)).await;
+                }
+                (Service::Chunks, CloseJournal::METHOD) => {
+                    Box::pin(journal::serve_closing(node, inbound)).await;
                 }
                 (Service::Replicas, WriteReplica::METHOD) => {
                     Box::pin(replica_write::serve(node, replica_writes.permit(&peer), inbound))

@@ -1,5 +1,6 @@
 //! The data and connections that all actors and transfers of one storage node share.
 
+use crate::storage::journal_table::JournalTable;
 use crate::storage::replicator::ReplicatorHandle;
 use crate::storage::stripe_memory::StripeMemory;
 use dfs_core::health::slowness::{ReplicaLatencies, StragglerAllowance};
@@ -7,7 +8,7 @@ use dfs_core::limit::LATE_WRITES_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::{CopyProof, Permission, Token};
 use dfs_core::types::checksum::Digest;
-use dfs_core::types::id::{ChunkId, Epoch, NodeId};
+use dfs_core::types::id::{BootId, ChunkId, Epoch, NodeId};
 use dfs_core::types::time::ClusterTime;
 use dfs_core::types::traffic::Traffic;
 use dfs_core::wire::NodeAddress;
@@ -21,7 +22,7 @@ use dfs_transport::world::{Entropy, Scope};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 /// The state that all actors and transfers of a storage node share. Clones share it too.
@@ -57,6 +58,12 @@ pub struct StorageNode {
     pub read_stripes: StripeMemory,
     /// The cluster time in the last reply of the metadata leader.
     pub time: LastClusterTime,
+    /// The journals that this process has opened or closed.
+    pub journals: Arc<Mutex<JournalTable>>,
+    /// Set when the node stops. The streams of journals would otherwise outlast its wait for requests.
+    pub is_stopping: watch::Sender<bool>,
+    /// The random id of this process.
+    pub boot: BootId,
 }
 
 /// The latest cluster time that a storage node knows. Clones share it.
@@ -74,7 +81,7 @@ impl LastClusterTime {
         self.0.store(0, Ordering::Relaxed);
     }
 
-    fn get(&self) -> ClusterTime {
+    pub(super) fn get(&self) -> ClusterTime {
         ClusterTime(self.0.load(Ordering::Relaxed))
     }
 }

@@ -14,6 +14,7 @@
 //! - [`read_ranges`]: sends only the permitted ranges of a chunk to a client.
 //! - [`rebuild`]: computes shards of a stripe from others.
 //! - [`check`]: verifies stored chunks for a client.
+//! - [`journal`]: stores the records of a mount's journal, and lists them for a replay.
 //! - [`held`]: lists which chunks are stored here, so that an interrupted upload can resume.
 //!
 //! Transfers have no deadline. A transfer fails if its peer is silent or makes no progress, or if
@@ -23,6 +24,7 @@ pub mod check;
 pub mod copy;
 pub mod forward;
 pub mod held;
+pub mod journal;
 pub mod ordered_copy;
 pub mod ordered_write;
 pub mod primary_write;

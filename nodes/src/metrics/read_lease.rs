@@ -27,15 +27,19 @@ pub(super) fn add(metrics: &mut MetricSet, raft: &RaftHandle) {
         lease_waits.time,
     );
 
-    metrics.gauge("dfs_delegations", "Mounts that have a delegation.", delegations.active);
+    metrics.gauge("dfs_journals", "Files that have an open journal.", delegations.open_journals);
+    metrics.counter("dfs_journals_total", "Journals that were opened.", delegations.journals);
+
+    let directory_holders = delegations.active - delegations.open_journals;
+    metrics.gauge("dfs_delegations", "Mounts that have a delegation.", directory_holders);
     let help = "Mounts and users that get no delegations, because they kept others waiting.";
     metrics.gauge("dfs_delegation_bans", help, delegations.bans);
 
-    let help = "Delegations that were recalled for another client.";
+    let help = "Delegations and journals that were recalled.";
     metrics.counter("dfs_delegation_recalls_total", help, delegations.recalls);
     let help = "Delegations that were not returned in time.";
     metrics.counter("dfs_delegation_revocations_total", help, delegations.revocations);
-    let help = "Times that a request waited for a delegation.";
+    let help = "Times that a request waited for a delegation or a journal.";
     metrics.counter("dfs_delegation_waits_total", help, delegation_waits.count);
     let help = "Total time spent in these waits.";
     metrics.counter("dfs_delegation_wait_seconds_total", help, delegation_waits.time);

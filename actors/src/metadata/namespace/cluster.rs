@@ -18,6 +18,7 @@ use crate::metadata::credential_watcher::PausingUsers;
 use crate::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
 use crate::metadata::notifier::Deliveries;
 use crate::metadata::repair_scheduler::RepairHandle;
+use dfs_core::wire::journal::WaitingJournal;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::lock::Mutex;
@@ -50,6 +51,7 @@ pub struct ClusterServer<'r> {
     entropy: &'r Entropy,
     pausing: &'r PausingUsers,
     deliveries: &'r Deliveries,
+    waiting_journals: &'r Mutex<Vec<WaitingJournal>>,
     memory: &'r ClusterMemory,
 }
 
@@ -70,6 +72,7 @@ impl<'r> ClusterServer<'r> {
             entropy: &node.entropy,
             pausing: &node.pausing,
             deliveries: &node.deliveries,
+            waiting_journals: &node.waiting_journals,
             memory: &node.memory.cluster,
         }
     }

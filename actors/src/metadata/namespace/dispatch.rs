@@ -1,10 +1,13 @@
 //! Maps each request to its handler. A missing handler is a compile error.
 
+use super::files::journal;
 use super::identity::Sender;
 use super::notification::NotificationServer;
 use super::{NamespaceServer, PendingReply};
 use dfs_core::model::refusal::Refusal;
+use dfs_core::model::{AbandonJournal, EndJournal};
 use dfs_core::wire::Request;
+use dfs_core::wire::journal::OpenJournal;
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::NAMESPACE;
 use dfs_metadata::{self as meta, Caller};
@@ -181,6 +184,11 @@ impl NamespaceServer<'_> {
             ChangeBatch => files.apply_batch(request, client, deadline).map_ok(move |result| result.for_level(level)),
             ListDelegations => leader.read(client, move |access| meta::list_delegations(access, &request)),
             Once<ReportStoppedQueue> => raft.write_for(client, request),
+
+            // Journals.
+            Once<OpenJournal> => journal::open(files, request, client, deadline),
+            EndJournal => journal::end(files, request, client),
+            Once<AbandonJournal> => raft.write_for(client, request),
 
             // Redundancy, references and space.
             Once<SetReplication> => raft.write_for(client, request).map_ok(|changed| changed.after),

@@ -3,6 +3,7 @@
 mod batch;
 mod commit;
 mod feed;
+pub(super) mod journal;
 mod location;
 mod object;
 mod read_lease;

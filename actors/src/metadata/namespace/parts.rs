@@ -13,8 +13,10 @@ use crate::metadata::notifier::Deliveries;
 use crate::metadata::repair_scheduler::RepairHandle;
 use crate::metadata::revocation_follower::RevocationFollower;
 use crate::metadata::session_watcher::SessionHandle;
+use dfs_core::wire::journal::WaitingJournal;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::endpoint::Endpoint;
+use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, World};
 use std::sync::Arc;
 
@@ -56,6 +58,8 @@ pub struct MetadataParts {
     pub events: EventLog,
     /// Tracks how the deliveries to targets are going.
     pub deliveries: Deliveries,
+    /// The journals that cannot be replayed at present.
+    pub waiting_journals: Arc<Mutex<Vec<WaitingJournal>>>,
     pub(super) memory: Arc<ServerMemory>,
 }
 
@@ -77,6 +81,7 @@ impl MetadataParts {
             pausing: PausingUsers::default(),
             events: EventLog::new(world.wall_clock.clone()),
             deliveries: Deliveries::default(),
+            waiting_journals: Arc::default(),
             memory: Arc::default(),
         }
     }

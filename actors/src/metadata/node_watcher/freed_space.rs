@@ -99,6 +99,8 @@ struct Progress {
     needs_backups: bool,
     /// The position in the freed list after the last urgent entry (purged or overwritten data).
     urgent_before: u64,
+    /// The log index that backups must reach before the records of ended journals are released.
+    journals_index: Option<u64>,
     /// The last Raft log index that enough backups contain.
     backed_up: Option<u64>,
     /// The size of the largest reported backup, in bytes.
@@ -156,6 +158,11 @@ struct Round {
 }
 
 impl FreedSpace {
+    /// Makes backups frequent until they reach `index`, where a journal has ended.
+    pub(crate) fn await_backup_for_journals(&self, index: Option<u64>) {
+        self.progress.lock().journals_index = index;
+    }
+
     /// Records a heartbeat, and returns how far into the list of freed blobs nodes may now delete.
     ///
     /// `deleted_before` is the node's position in the freed list, and `backed_up` is the last log
@@ -283,8 +290,8 @@ impl FreedSpace {
     pub fn backup_age_max_ms(&self, settings: &ClusterSettings, backup: Option<u64>) -> u64 {
         let progress = self.progress.lock();
         let low_space_limit = if progress.needs_backups { BACKUP_AGE_SHORT_MS } else { u64::MAX };
-        let urgent_limit =
-            if backup < progress.urgent_backup_index() { BACKUP_AGE_URGENT_MS } else { u64::MAX };
+        let urgent_index = progress.urgent_backup_index().max(progress.journals_index);
+        let urgent_limit = if backup < urgent_index { BACKUP_AGE_URGENT_MS } else { u64::MAX };
         settings.backup_interval_ms.min(low_space_limit).min(urgent_limit)
     }
 

@@ -3,6 +3,8 @@
 use super::ScrubArguments;
 use super::inventory::{InventoryError, REQUEST_WITHIN, to_store_key};
 use dfs_core::limit::INVENTORY_PAGE_MAX;
+use dfs_core::model::JournalId;
+use dfs_core::types::id::Epoch;
 use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::membership::{CheckWrites, InventoryRecord};
 use dfs_engine::chunk_store::DeletionCounts;
@@ -37,15 +39,50 @@ impl ScrubArguments {
                     break;
                 }
             }
+            if let Err(error) = self.check_journals(&leader).await {
+                tracing::debug!(%error, "failed to check the records of journals");
+            }
         }
     }
 
-    /// Asks the leader about one page of recent writes, and deletes the leftovers.
+    /// Deletes the records of the journals that the leader has released, unless they are blobs.
+    async fn check_journals(&self, leader: &MetadataLeader) -> Result<(), InventoryError> {
+        let record = |journal: JournalId, number| InventoryRecord {
+            chunk: journal.chunk(number),
+            epoch: Epoch::FIRST,
+        };
+
+        let journals = self.node.journals.lock().expired(self.node.time.get());
+        for page in journals.chunks(INVENTORY_PAGE_MAX) {
+            // A journal's last number never becomes a blob, so it stands for the journal itself.
+            let last = |(journal, _): &(JournalId, u32)| record(*journal, JournalId::RECORDS_MAX);
+            let undecided =
+                self.check_writes(leader, &Vec::from_iter(page.iter().map(last))).await?;
+
+            for (index, &(journal, count)) in (0..).zip(page) {
+                if undecided.binary_search(&index).is_ok() {
+                    continue;
+                }
+
+                // One more record may have been stored, but not acknowledged.
+                let records = Vec::from_iter((0..=count).map(|number| record(journal, number)));
+                for page in records.chunks(INVENTORY_PAGE_MAX) {
+                    self.check_writes(leader, page).await?;
+                }
+                self.node.journals.lock().forget(journal);
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks the leader about one page of writes, and deletes the leftovers.
+    ///
+    /// Returns the positions of the undecided ones, in order.
     async fn check_writes(
         &self,
         leader: &MetadataLeader,
         records: &[InventoryRecord],
-    ) -> Result<(), InventoryError> {
+    ) -> Result<Vec<u32>, InventoryError> {
         self.endpoint.incarnation().ok_or(InventoryError::NotRegistered)?;
         let request = CheckWrites {
             records: records.to_vec(),
@@ -74,6 +111,6 @@ impl ScrubArguments {
             }
         }
 
-        Ok(())
+        Ok(reply.undecided)
     }
 }

@@ -65,6 +65,9 @@ impl<'n> ClusterNodes<'n> {
     }
 }
 
+/// Maximum number of waiting journals that a summary lists.
+const JOURNALS_LISTED_MAX: usize = 8;
+
 impl ClusterServer<'_> {
     /// Returns the cluster's problems that need extra queries, such as full quotas or expiring
     /// keys.
@@ -125,6 +128,10 @@ impl ClusterServer<'_> {
         problems.extend(self.node_problems(nodes, settings.expects_removed_domains(level)).await?);
         problems.extend(self.memory.gateway_load.problems());
         problems.extend(self.pausing.problem());
+
+        let journals =
+            self.waiting_journals.lock().iter().take(JOURNALS_LISTED_MAX).cloned().collect();
+        problems.extend((!Vec::is_empty(&journals)).then_some(Problem::JournalsWaiting(journals)));
         let host_with_key = self.raft.storage_nodes().described().host_with_recovery_key();
         problems.extend(host_with_key.map(Problem::RecoveryKeyOnHost));
         let is_recovered = cluster.history.is_recovered();

@@ -168,7 +168,7 @@ impl FileServer<'_> {
     }
 
     /// Returns true if deferred files will very likely find space on the storage nodes.
-    async fn has_ample_space(&self, deadline: Instant) -> bool {
+    pub(super) async fn has_ample_space(&self, deadline: Instant) -> bool {
         let measurement = *self.memory.ample_space.lock();
         if let Some(SpaceMeasurement { is_ample, taken_at }) = measurement
             && taken_at.elapsed() < SPACE_CACHE_TIME

@@ -189,7 +189,8 @@ impl FileServer<'_> {
         let Some(holder) = holder.flatten() else {
             let (reply, level) = enclosed.await?.into_content();
             let grants = LeaseGrants::default();
-            return Ok(HolderReply { reply, level, grants, recalls: Recalls::Ended });
+            let changes = self.raft.history().position.changes.into();
+            return Ok(HolderReply { reply, level, grants, recalls: Recalls::Ended, changes });
         };
 
         let guard = holder.record_intent(envelope.intent.clone())?;
@@ -201,7 +202,8 @@ impl FileServer<'_> {
         let items = intent.map_or_default(|intent| intent.items);
         let grants = self.describe_items(&holder, items, client).await.unwrap_or_default();
         let recalls = holder.recalls().unwrap_or(Recalls::Ended);
-        Ok(HolderReply { reply, level, grants, recalls })
+        let changes = self.raft.history().position.changes.into();
+        Ok(HolderReply { reply, level, grants, recalls, changes })
     }
 
     /// Returns the state of `items`, as far as the holder gets leases on them.

@@ -99,7 +99,7 @@ pub use files::connection::threads::ThreadTraffic;
 pub use files::connection::waiter::Waiter;
 pub use files::error::{ClientError, ErrorKind, SourceChanged, TransferFailure};
 pub use files::holder_state::{ChangeObserver, DeferredChange, LostChange};
-pub use files::lease_holder::{ChangeQueue, LeaseHolder, QueueSlot};
+pub use files::lease_holder::{ChangeQueue, JournalWriter, LeaseHolder, QueueSlot};
 pub use files::object::Objects;
 pub use files::object::bucket::{BucketDirectory, Buckets};
 pub use files::session::{Session, Sessions};

@@ -21,7 +21,7 @@ use dfs_transport::world::World;
 use queue::{QueueState, SharedQueue};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -49,6 +49,8 @@ pub(crate) struct HolderState {
     /// True once an epoch has shown that the cluster understands envelopes.
     pub(super) uses_envelopes: AtomicBool,
     pub(super) queue: SharedQueue,
+    /// The newest position of the metadata that a reply of this epoch's leader has shown.
+    pub(super) seen_changes: AtomicU64,
 }
 
 /// See [`LeaseHolder::on_recalls`](crate::LeaseHolder::on_recalls).
@@ -102,6 +104,7 @@ impl HolderState {
             recall_hooks: Mutex::default(),
             uses_envelopes: AtomicBool::new(false),
             queue: SharedQueue::new(),
+            seen_changes: AtomicU64::new(0),
         }
     }
 

@@ -5,8 +5,10 @@
 //! All reads show the changes that the holder has deferred (`queue`).
 
 mod epoch;
+mod journal;
 mod queue;
 
+pub use journal::JournalWriter;
 pub(crate) use queue::SubqueuePosition;
 pub use queue::{ChangeQueue, QueueSlot};
 

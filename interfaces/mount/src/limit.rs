@@ -231,3 +231,14 @@ impl MetadataMemory {
         MetadataMemory { lease_bytes, page_record_bytes, inode_bytes }
     }
 }
+
+/// A file gets a journal after this many small syncs within a second.
+pub const JOURNAL_SYNCS_MIN: u32 = 8;
+/// The records of a journal are folded this often.
+pub const FOLD_INTERVAL: Duration = Duration::from_secs(1);
+/// A journal is returned after this long without a sync.
+pub const JOURNAL_IDLE_TIME: Duration = Duration::from_secs(3);
+/// A file asks for no journal for this long after one was declined, recalled or broken.
+pub const JOURNAL_PAUSE: Duration = Duration::from_secs(2);
+/// Maximum number of a mount's journals.
+pub const JOURNALS_MAX: usize = 32;

@@ -62,6 +62,7 @@ impl Reading {
         is_locked: impl FnOnce() -> bool,
     ) -> Result<OpenFile, Errno> {
         // Revalidate the cached file, and check the user's rights.
+        self.writing.write_back.replay_orphaned(inode).await?;
         self.confirm(inode).await?;
         self.names.require(inode, needed_rights(flags)).await?;
 
@@ -87,6 +88,7 @@ impl Reading {
         }
         if flags & O_TRUNC != 0 {
             let lock = self.writing.losses.lock_inode(inode).await;
+            let lock = self.writing.write_back.fold(inode, lock).await?;
             inode.state.lock().edit().begin_file(file.writer);
             self.writing.deferred.assign_subqueue(inode, file.subqueue);
             self.writing.truncate(inode, lock, 0, AttributeChange::default(), author).await?;

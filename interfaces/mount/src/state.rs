@@ -12,6 +12,7 @@
 //! | [`Editor`](view::Editor) | the calls that add to the pending changes |
 //! | [`CommitPlanner`](view::CommitPlanner) | whether and how the pending changes can be stored |
 //! | [`CommitTracker`](view::CommitTracker) | when a commit is due, and what its outcome means |
+//! | [`Journalling`](view::Journalling) | which syncs go to a journal, and what its replay means |
 //!
 //! Deliberately absent: requests, waits and clocks. The time is always an argument.
 
@@ -24,6 +25,7 @@ pub mod dirty;
 mod draft;
 mod freshness;
 mod handles;
+mod journal;
 mod kept_pages;
 mod kernel_view;
 mod lifecycle;
@@ -47,6 +49,7 @@ pub use completion::WriterId;
 pub use copy::CopiedRange;
 pub use deferral::DeferredCommit;
 pub use draft::DraftName;
+pub use journal::SyncStep;
 pub use lifecycle::{Draft, DraftBase, DraftOrigin, Lifecycle, Naming, NewFile};
 pub use pending::{AcceptedWrite, Author, Reshaping, WritePosition};
 pub use space::{CreationRun, SpaceEstimate, SpaceLedger, SpaceReservation, check_free, is_scarce};
@@ -63,6 +66,7 @@ use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, ListEntry};
 use freshness::Freshness;
 use handles::HandleCounts;
+use journal::JournalState;
 use kernel_view::KernelView;
 use links::Links;
 use losses::LossRecord;
@@ -101,6 +105,8 @@ pub struct InodeState {
     completion: Completion,
     writers: Writers,
     write_back: WriteBackState,
+    /// Absent until the file is synced.
+    journal: Option<Box<JournalState>>,
     deferral: Deferral,
     losses: LossRecord,
     space: InodeSpace,
@@ -130,6 +136,7 @@ impl InodeState {
             completion: Completion::default(),
             writers: Writers::default(),
             write_back: WriteBackState::default(),
+            journal: None,
             deferral: Deferral::NONE,
             losses: LossRecord::NONE,
             space: InodeSpace::default(),

@@ -117,6 +117,7 @@ impl Volume {
         let outcomes = join_all(losses.changed_files().into_iter().map(store)).await;
         let failed_files = outcomes.into_iter().filter(|is_stored| !is_stored).count();
 
+        write_back.end_journals().await;
         let queued_changes = context.queue.len();
         let lost_changes = if context.queue.end().await.is_ok() { 0 } else { queued_changes };
         losses.abandon_unstored_files();

@@ -11,8 +11,9 @@ use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::AbandonReport;
-use dfs_client::{Advice, Client, FileName, LostReference, NameBytes, advice};
-use dfs_core::types::id::NodeName;
+use dfs_client::{Advice, Client, ClientError, FileName, LostReference, NameBytes, advice};
+use dfs_core::model::refusal::Refusal;
+use dfs_core::types::id::{BlobNumber, NodeName};
 use dfs_core::wire::metadata::{
     BlobReference, Health, NodeMode, ObjectVersion, ReferenceFate, ReferenceRole,
 };
@@ -83,6 +84,9 @@ struct Target {
     /// Everything that has lost a chunk
     #[arg(long)]
     all: bool,
+    /// The synced writes that a journal waits for, as `status` reports
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["version_id", "dry_run", "json"])]
+    journal: Option<u64>,
 }
 
 impl AbandonArgs {
@@ -96,8 +100,33 @@ impl AbandonArgs {
         check_can_confirm(self.yes || self.dry_run)?;
 
         self.cluster.of(&path)?.run(async |world, client| {
+            if let Some(journal) = self.target.journal {
+                return self.abandon_journal(world, client, BlobNumber(journal)).await;
+            }
             self.abandon(world, client, &path.clone().unwrap_or_default()).await
         })
+    }
+
+    /// Has a journal replayed from the storage nodes that answer.
+    async fn abandon_journal(
+        &self,
+        world: &World,
+        client: &Client,
+        journal: BlobNumber,
+    ) -> Result<(), Failure> {
+        let question =
+            format!("Give up the synced writes of journal {journal} that cannot be read now?");
+        if !self.yes && !confirmed(world, question).await? {
+            return Err(Failure::other("the journal was not abandoned"));
+        }
+
+        match client.admin().abandon_journal(journal).await {
+            Err(ClientError::Refused(Refusal::NotFound)) => {
+                Err(Failure::other(format!("journal {journal} is not open"))
+                    .hint(advice!("{} lists the journals that wait", "status")))
+            }
+            outcome => Ok(outcome?),
+        }
     }
 
     /// Abandons the references (files, versions and so on) at or below `path` whose data is lost.

@@ -4,6 +4,7 @@
 
 use super::Admin;
 use crate::files::error::ClientError;
+use dfs_core::model::AbandonJournal;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::{BlobNumber, GroupId};
 use dfs_core::wire::metadata::{
@@ -74,5 +75,13 @@ impl Admin<'_> {
             Err(ClientError::Refused(Refusal::NotFound)) => Ok(None),
             fate => fate.map(Some),
         }
+    }
+
+    /// Replays a journal without the storage nodes that it waits for, which can lose synced writes.
+    ///
+    /// # Errors
+    /// [`Refusal::NotFound`] if the journal is not open.
+    pub async fn abandon_journal(self, journal: BlobNumber) -> Result<(), ClientError> {
+        self.0.ask_cluster_once(&AbandonJournal { journal }).await
     }
 }

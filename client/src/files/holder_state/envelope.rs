@@ -73,6 +73,7 @@ impl RunningRequest<'_> {
 
     /// Updates the cache, and returns the reply to the enclosed request.
     pub(crate) fn finish(mut self, reply: HolderReply) -> ReceivedMessage {
+        self.state.seen_changes.fetch_max(*reply.changes, Ordering::Relaxed);
         if let Some(header) = self.header {
             self.state.handle_recalls(header.id, &reply.recalls);
         }

@@ -56,6 +56,9 @@ impl LeaseHolder {
             // A renewal is always in flight, so it meets every short outage. Keep those failures
             // from making other requests avoid the leader.
             let epoch_leader = leader.with_own_search(READ_LEASE_TERM);
+
+            // A recovery can set the position back. The grant of a journal brings the new one.
+            state.seen_changes.store(0, Ordering::Relaxed);
             state.uses_envelopes.store(true, Ordering::SeqCst);
             state.cache.lock().handle_started(id, sent_at);
             if state.enter(HolderPhase::Registered(id)) {

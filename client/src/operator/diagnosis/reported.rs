@@ -20,6 +20,7 @@ use dfs_core::types::backup::BackupId;
 use dfs_core::types::id::{NodeId, NodeName};
 use dfs_core::types::shell_command::ShellCommand;
 use dfs_core::types::unit::{ByteCount, count};
+use dfs_core::wire::journal::WaitingJournal;
 use dfs_core::wire::metadata::{
     ClusterSummary, ExpiringKeys, Health, HeldBackups, MemberFault, MetadataNodeInfo, MirrorStatus,
     UnhealthyNode,
@@ -456,6 +457,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 "wait, and do not stop any other node: each node checks its disk after it starts",
             ),
         ),
+        Reported::JournalsWaiting(journals) => journals_waiting(journals),
         Reported::NoRecentBackup => no_recent_backup(summary),
         Reported::MetadataDisksFull(nodes) => (
             format!("almost no disk space is left on {}", metadata_names(nodes)),
@@ -731,6 +733,25 @@ fn overloaded_gateway(name: &str, limit: GatewayLimit) -> (String, Remedy) {
 }
 
 /// Returns the message and the remedy for a metadata backup that is missing or too old.
+fn journals_waiting(journals: &[WaitingJournal]) -> (String, Remedy) {
+    let describe = |WaitingJournal { journal, file, nodes }: &WaitingJournal| {
+        let names: Vec<String> =
+            nodes.iter().map(|node| NodeName::storage(*node).to_string()).collect();
+        let awaited =
+            if names.is_empty() { "a disk with free space".into() } else { names.join(" and ") };
+        format!("journal {journal} of inode {file} waits for {awaited}")
+    };
+    let waits: Vec<String> = journals.iter().map(describe).collect();
+
+    let message =
+        format!("files cannot be used until their synced writes are stored: {}", waits.join("; "));
+    let advice = advice!(
+        "start the storage nodes, or add a disk; {} gives up the writes that cannot be read",
+        "abandon --journal NUMBER"
+    );
+    (message, advise(advice))
+}
+
 fn no_recent_backup(summary: &ClusterSummary) -> (String, Remedy) {
     let message = match summary.backup_age_ms {
         Some(_) if summary.backups > 0 => {

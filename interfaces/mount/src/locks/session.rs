@@ -97,7 +97,7 @@ impl Locks {
         let outcome = self
             .writing
             .write_back
-            .store(inode, self.writing.losses.lock_inode(inode).await)
+            .sync(inode, self.writing.losses.lock_inode(inode).await)
             .await
             .map(drop);
         // Ignore the error if the changes were dropped, because the file's handles report that

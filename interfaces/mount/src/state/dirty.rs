@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dfs_core::limit::COMMIT_RANGES_MAX;
 use dfs_core::types::range::FileSpan;
 use dfs_core::wire::metadata::{EditedRange, RangeSource};
-use rangemap::RangeMap;
+use rangemap::{RangeMap, RangeSet};
 use std::ops::Range;
 
 /// Where the new bytes of a range are.
@@ -62,6 +62,8 @@ pub struct DirtyRanges {
     end: u64,
     /// False as long as all writes are sequential.
     is_scattered: bool,
+    /// True after a hole or a truncation.
+    has_holes: bool,
     data_bytes: u64,
     last_change: Option<ChangeEnd>,
     /// The number of changes that did not continue the one before.
@@ -101,6 +103,22 @@ impl DirtyRanges {
     pub fn is_streamed(&self) -> bool {
         // Streaming covers all written bytes, so checking the first one is enough.
         self.ranges.get(&self.start) == Some(&DirtyBytes::Streamed)
+    }
+
+    /// Returns true if all changes are writes whose bytes the mount can read again.
+    pub fn has_only_writes(&self) -> bool {
+        !self.has_holes && self.size_min == 0 && !self.is_streamed()
+    }
+
+    /// Returns those of the writes that lie in `ranges`.
+    pub fn within(&self, ranges: &RangeSet<u64>) -> DirtyRanges {
+        let mut writes = DirtyRanges::default();
+        for (span, bytes) in ranges.iter().flat_map(|range| self.parts(range.clone().into())) {
+            if let Some(bytes) = bytes {
+                writes.write(span.range(), bytes);
+            }
+        }
+        writes
     }
 
     /// Records a write. The range must not be empty.
@@ -156,6 +174,7 @@ impl DirtyRanges {
         if !continues_last_change {
             self.breaks += 1;
         }
+        self.has_holes |= is_hole;
         self.last_change = Some(ChangeEnd { offset: range.end, is_hole });
 
         self.ranges.insert(range, bytes);

@@ -72,6 +72,9 @@ impl CommitTracker<'_> {
     /// Drops the pending changes without reporting a loss, and invalidates the cached state.
     pub fn reset_to_stored(&mut self, now: Instant) {
         self.clear_pending();
+        if let Some(journal) = &mut self.journal {
+            journal.handle_dropped();
+        }
         self.completion.handle_dropped();
         self.kernel.outdate_pages();
         // The dropped bytes no longer count against a nearly full quota.

@@ -146,6 +146,15 @@ impl PendingChanges {
         self.is_behind = false;
     }
 
+    pub(super) fn set_dirty(&mut self, dirty: DirtyRanges) {
+        self.dirty = dirty;
+    }
+
+    /// Makes the changes count as so old that they must not overwrite another client's.
+    pub(super) fn make_late(&mut self) {
+        self.began_at = Some(FileTime::default());
+    }
+
     /// Makes the commit clear the file's set-ID bits.
     pub(super) fn clear_set_id(&mut self) {
         self.attributes.clears_set_id = true;
@@ -311,6 +320,9 @@ impl Editor<'_> {
         now: FileTime,
     ) {
         self.pending.store.count_write(range.end - range.start);
+        if let Some(journal) = &mut self.journal {
+            journal.handle_write(range.clone());
+        }
         self.pending.dirty.write(range, bytes);
         // Unlike an append, an ordinary write must be committed at its exact offset.
         self.pending.has_offsets |= position == WritePosition::Offset;

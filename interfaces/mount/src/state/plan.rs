@@ -168,6 +168,9 @@ impl CommitTracker<'_> {
         self.completion.handle_stored(*file.is_unfinished);
         self.0.lifecycle.handle_commit(FileRevision::new(file), self.0.pending.publishes());
         self.clear_pending();
+        if let Some(journal) = &mut self.journal {
+            journal.handle_stored();
+        }
 
         // A version that is not published yet must still be refused if its writer's locks are lost.
         self.edit().depend_on(session);

@@ -15,6 +15,9 @@ pub struct Editor<'a>(&'a mut InodeState);
 /// Schedules a file's commits, and applies their outcomes.
 pub struct CommitTracker<'a>(pub(super) &'a mut InodeState);
 
+/// Decides which syncs of a file go to its journal, and applies the outcomes.
+pub struct Journalling<'a>(pub(super) &'a mut InodeState);
+
 impl InodeState {
     pub fn shown(&self) -> Shown<'_> {
         Shown(self)
@@ -30,6 +33,10 @@ impl InodeState {
 
     pub fn commits(&mut self) -> CommitTracker<'_> {
         CommitTracker(self)
+    }
+
+    pub fn journal(&mut self) -> Journalling<'_> {
+        Journalling(self)
     }
 }
 

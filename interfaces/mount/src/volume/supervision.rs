@@ -3,7 +3,7 @@
 //! | a panic in | has this effect | because |
 //! |---|---|---|
 //! | a loop of [`tree`] | the loop restarts | each round finds its work in the shared state |
-//! | `file-store`, `stream-upload`, `spill` | the mount fails | bytes are gone, or a retry could append them twice |
+//! | `file-store`, `file-journal`, `stream-upload`, `spill` | the mount fails | bytes are gone, or a retry could append them twice |
 //! | `file-release` | the mount fails | the file's locks would stay, and no program gets the error |
 //! | `fuse`, `final-store` | the mount fails | nothing else does their work |
 //! | a request of the kernel | that request gets `EIO` | the program sees the error |

@@ -71,7 +71,7 @@ impl Writing {
     ) -> Result<(), Errno> {
         let session = requester.session;
 
-        let mut lock = self.losses.lock_inode(inode).await;
+        let mut lock = self.write_back.fold(inode, self.losses.lock_inode(inode).await).await?;
         if let Some((file, size)) = file.zip(size) {
             file.check()?;
 

@@ -3,7 +3,7 @@
 //! New versions in a versioned bucket are skipped: only their own `fsync` or `close` publishes
 //! them.
 
-use super::Writing;
+use super::{Durability, Writing};
 use crate::entry_name::EntryName;
 use crate::error::errno;
 use crate::inode::{Inode, WriteLock};
@@ -63,7 +63,7 @@ impl Writing {
         let pauses = inode.has_changes() && !is_own;
 
         let durability = self.deferred.close_durability();
-        match Box::pin(self.write_back.store_with(inode, lock, durability)).await {
+        match Box::pin(self.write_back.store_or_record(inode, lock, durability)).await {
             Ok(_lock) if pauses => {
                 inode.state.lock().commits().pause_writes(start, Instant::now());
                 Ok(())
@@ -106,7 +106,10 @@ impl Writing {
             let subqueue = inode.subqueue();
             if self.losses.check_subqueue(subqueue).is_ok() {
                 let lock = self.losses.lock_inode(inode).await;
-                let stored = Box::pin(self.write_back.store(inode, lock)).await.map(drop);
+                let stored =
+                    Box::pin(self.write_back.store_or_record(inode, lock, Durability::Stored))
+                        .await
+                        .map(drop);
                 outcome = outcome.and(stored);
             }
         }

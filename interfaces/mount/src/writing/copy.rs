@@ -58,7 +58,7 @@ impl Writing {
         let range =
             CopiedRange { source: revision, offset: span.offset, to: target_span, clears_set_id };
 
-        let mut lock = self.losses.lock_inode(inode).await;
+        let mut lock = self.write_back.fold(inode, self.losses.lock_inode(inode).await).await?;
         self.context.wait_for_queued(inode.cluster_id()).await.map_err(errno)?;
         target.check()?;
         self.losses.admit_change(target.subqueue)?;

@@ -277,6 +277,9 @@ impl Writing {
                 drop(lock);
                 Err(error)
             }
+            _ if matches!(cause, StoreCause::Sync | StoreCause::Write) => {
+                self.write_back.sync(&file.inode, lock).await.map(drop)
+            }
             _ => self.write_back.store_with(&file.inode, lock, durability).await.map(drop),
         };
 

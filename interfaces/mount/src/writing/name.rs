@@ -352,8 +352,8 @@ impl Writing {
         }
 
         let losses = inode.loss_count();
-        let mut lock =
-            self.write_back.store_early(inode, self.losses.lock_inode(inode).await).await?;
+        let lock = self.write_back.fold(inode, self.losses.lock_inode(inode).await).await?;
+        let mut lock = self.write_back.store_early(inode, lock).await?;
         inode.state.lock().check_losses(losses)?;
         inode.state.lock().shown().check_same_owner()?;
 

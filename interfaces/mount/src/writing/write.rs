@@ -252,6 +252,7 @@ impl Writing {
             return Err(self.context.stopping_error());
         }
 
+        lock = self.write_back.fold(inode, lock).await?;
         loop {
             let buffer = self.write_back.buffer_status(&lock);
             let step = inode.state.lock().plan().next_reshape_step(&change, buffer);

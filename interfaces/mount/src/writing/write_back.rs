@@ -1,6 +1,7 @@
 //! Writes back the pending changes of a file: uploads their bytes, and commits them in one step.
 
 mod commit;
+mod journal;
 
 use super::deferral::DeferredChanges;
 use super::losses::Losses;
@@ -24,6 +25,7 @@ use dfs_core::types::range::FileSpan;
 use dfs_core::types::task::TaskName;
 use dfs_core::types::unit::ChunkSize;
 use futures_util::FutureExt;
+use journal::Journals;
 use rustix::io::Errno;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,6 +43,7 @@ pub struct WriteBack {
     losses: Arc<Losses>,
     deferred: Arc<DeferredChanges>,
     merges: Arc<Merges>,
+    journals: Arc<Journals>,
     /// The written bytes that are not stored yet.
     pub(super) buffer: WriteBuffer,
 }
@@ -65,6 +68,7 @@ impl WriteBack {
             losses: Arc::clone(losses),
             deferred: Arc::clone(deferred),
             merges: Arc::clone(merges),
+            journals: Journals::new(context),
             buffer,
         })
     }
@@ -165,7 +169,11 @@ impl WriteBack {
 
         let write_back = Arc::clone(self);
         let inode = Arc::clone(inode);
-        let may_defer = lock.is_none() && self.deferred.may_defer_commit(&inode, durability);
+
+        // A queued commit can be lost, so it cannot take the place of records.
+        let has_records = inode.state.lock().journal().unfolded().is_some();
+        let may_defer =
+            lock.is_none() && !has_records && self.deferred.may_defer_commit(&inode, durability);
         let mut work = Box::pin(async move {
             if may_defer && write_back.deferred.defer_commit(&inode).await.is_some() {
                 return Ok(lock);
@@ -214,12 +222,13 @@ impl WriteBack {
 
     /// Locks an inode, and makes sure that the mount knows whether it exists in the cluster.
     ///
-    /// If the outcome of a new file's first commit is unknown, this repeats that commit.
+    /// If the outcome of a new file's first commit is unknown, this repeats that commit. It also
+    /// folds the file's journal.
     pub(super) async fn lock_decided(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
     ) -> Result<WriteLock, Errno> {
-        let lock = self.losses.lock_inode(inode).await;
+        let lock = self.fold(inode, self.losses.lock_inode(inode).await).await?;
         let is_undecided = inode.state.lock().plan().is_creation_undecided();
         if is_undecided { self.store_early(inode, lock).await } else { Ok(lock) }
     }
@@ -237,6 +246,33 @@ impl WriteBack {
             progress.written = Some(task.await.map_err(ClientError::from)??);
         }
 
+        self.replay_orphaned(inode).await.map_err(WriteBackError::Temporary)?;
+        let outcome = self.commit_in_order(inode, progress).await;
+        let unfolded = inode.state.lock().journal().unfolded();
+        let (Err(WriteBackError::Final(_) | WriteBackError::Superseded), Some(journal)) =
+            (outcome, unfolded)
+        else {
+            return outcome;
+        };
+
+        // The fold is refused for good, or the leader has replayed the records already.
+        if let Some(upload) = progress.written.take() {
+            self.context.client.abort(upload).await;
+        }
+        progress.tries = CommitTries::new(RequestId(self.context.world.entropy.wide_number()));
+        Box::pin(self.replay(inode, journal)).await?;
+        if inode.has_changes() {
+            Box::pin(self.commit_in_order(inode, progress)).await
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn commit_in_order(
+        &self,
+        inode: &Inode,
+        progress: &mut WriteBackProgress,
+    ) -> Result<(), WriteBackError> {
         self.check_commit_order(inode)?;
         self.commit(inode, progress).await
     }
@@ -272,7 +308,9 @@ impl WriteBack {
         offset: u64,
     ) -> Option<UploadStream> {
         let mut state = inode.state.lock();
-        let run = state.plan().stream(offset)?;
+
+        // After a replay, the mount needs the bytes that no record has.
+        let run = state.plan().stream(offset).filter(|_| state.journal().unfolded().is_none())?;
 
         // Reserve one chunk, and the longest queue that fits. The upload borrows further chunks.
         let pool = &self.context.memory.pool;

@@ -177,6 +177,11 @@ fn every_command_to_copy_is_valid() {
         Problem::WriteDomainsLowered(1),
         Problem::MajorityOnOneHost("oak".to_owned()),
         Problem::NoRecentBackup,
+        Problem::JournalsWaiting(vec![dfs_core::wire::journal::WaitingJournal {
+            journal: dfs_core::types::id::BlobNumber(8192),
+            file: dfs_core::types::id::InodeId(7),
+            nodes: vec![node],
+        }]),
         Problem::StorageDisksFull(vec![node]),
         Problem::SessionsNearlyFull(1),
         Problem::AccessSecretLost,

@@ -79,11 +79,13 @@ impl WriteBack {
         let writer = recent_change_time.map_or(writer, |time| writer.changed_at(time));
 
         // An earlier try is undecided if it may have taken effect. It must then be repeated
-        // unchanged, so its mtime is not advanced.
+        // unchanged, so its mtime is not advanced. Neither is one that a record has made durable.
         let WriteBackProgress { tries, written } = progress;
         let was_undecided = tries.is_undecided();
+        let journal = inode.state.lock().journal().open().filter(|_| !was_undecided);
         let start = Instant::now();
-        if recent_change_time.is_none() && !was_undecided {
+        let has_records = inode.state.lock().journal().unfolded().is_some();
+        if recent_change_time.is_none() && !was_undecided && !has_records {
             inode.state.lock().edit().advance_pending_mtime(self.context.now());
         }
 
@@ -113,7 +115,12 @@ impl WriteBack {
         // Update the cached inode, and the cached name if the commit created one.
         let creation_time = committed.previous.is_none().then_some(committed.file.changed);
         let now = Instant::now();
+        let revision = committed.file.revision();
+        let is_new_revision = committed.previous != Some(revision);
         inode.state.lock().commits().finish_write_back(committed, start, was_undecided, now);
+        if is_new_revision {
+            inode.state.lock().journal().handle_new_revision(journal, revision.commit);
+        }
         if let Some(path) = path {
             self.names.live.record_name((&path).into(), Some(inode), creation_time);
         }
@@ -253,7 +260,9 @@ impl FileChange for PendingCommit<'_> {
 
     /// Prepares a retry after the commit conflicted with another client's change.
     async fn rebase(&mut self, _: ClientError) -> Result<(), CommitError> {
-        if self.inode.state.lock().plan().is_late_publication() {
+        // Only a replay can have changed a file that has unfolded records.
+        let has_records = self.inode.state.lock().journal().unfolded().is_some();
+        if has_records || self.inode.state.lock().plan().is_late_publication() {
             return Err(WriteBackError::Superseded.into());
         }
 

@@ -13,6 +13,7 @@ mod faults;
 mod feed;
 mod identity;
 mod interfaces;
+mod journal;
 mod leases;
 mod locks;
 mod matrix;

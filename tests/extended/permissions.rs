@@ -4,7 +4,6 @@
 use dfs_core::model::refusal::Refusal;
 use dfs_core::placement::capacity::StorageLoad;
 use dfs_core::types::id::{BootId, Incarnation, Role, StoreId};
-use dfs_core::wire::chunk::ReadChunks;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
     Abandon, AddMetadataNode, AddUser, AdmitKey, ChangeMirror, ChangeSettings, ChangeUser,
@@ -87,9 +86,10 @@ fn is_for_gateways(service: Service, method: u8) -> bool {
 
     match service {
         Service::Namespace => NAMES.split(' ').any(|name| name == NAMESPACE.name(method)),
-        Service::Chunks => {
-            !matches!(CHUNKS.name(method), "held_chunks" | "check_copies" | "read_ranges")
-        }
+        Service::Chunks => !matches!(
+            CHUNKS.name(method),
+            "held_chunks" | "check_copies" | "read_ranges" | "write_journal" | "close_journal"
+        ),
         _ => false,
     }
 }
@@ -100,11 +100,14 @@ fn permitted_roles(service: Service, method: u8) -> &'static [Role] {
         Service::Namespace => namespace_roles(method),
         Service::Membership | Service::Replicas => &[Role::Storage],
         Service::Raft | Service::Backups => &[Role::Metadata],
-        // Storage nodes read the shards of stripes, so they use this service too.
-        Service::Chunks if method == ReadChunks::METHOD || CHUNKS.requirement(method).is_none() => {
-            &[Role::Client, Role::Admin, Role::Storage]
-        }
-        Service::Chunks => &[Role::Client, Role::Admin],
+        Service::Chunks => match CHUNKS.name(method) {
+            // Storage nodes read the shards of stripes, and the leader replays journals.
+            "read_chunk" => &[Role::Client, Role::Admin, Role::Storage],
+            "write_chunk" => &[Role::Client, Role::Admin, Role::Metadata],
+            "close_journal" => &[Role::Metadata],
+            "other" => &[Role::Client, Role::Admin, Role::Storage, Role::Metadata],
+            _ => &[Role::Client, Role::Admin],
+        },
         Service::Node => &[Role::Client, Role::Admin, Role::Storage, Role::Metadata],
     }
 }
@@ -124,6 +127,7 @@ fn namespace_roles(method: u8) -> &'static [Role] {
         "confirm_recovery" | "add_target" | "remove_target" | "test_target" => {
             return &[Role::Admin];
         }
+        "abandon_journal" => return &[Role::Admin, Role::Metadata],
         "list_targets" | "change_notifications" | "show_notifications" => {
             return &[Role::Client, Role::Admin];
         }

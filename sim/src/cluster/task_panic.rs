@@ -68,7 +68,7 @@ const NODE_TASKS: &[TaskGroup] = {
             &[Leadership, NodeHealth, SpaceReclaim, EventLog, AutomaticDrain],
         ),
         group(METADATA, RestartsActor("SessionWatcher"), &[SessionExpiry]),
-        group(METADATA, RestartsActor("LeaseWatcher"), &[LeaseExpiry]),
+        group(METADATA, RestartsActor("LeaseWatcher"), &[LeaseExpiry, JournalReplay]),
         group(METADATA, RestartsActor("LifecycleActor"), &[Lifecycle, FeedExpiry]),
         group(METADATA, RestartsActor("SnapshotScheduler"), &[SnapshotSchedules]),
         group(METADATA, RestartsActor("CredentialWatcher"), &[CredentialExpiry]),

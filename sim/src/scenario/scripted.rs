@@ -28,6 +28,7 @@ mod health;
 mod history;
 mod hosts;
 mod interrupted;
+mod journals;
 mod large_disks;
 mod leases;
 mod locks;
@@ -164,6 +165,7 @@ impl ScriptedScenario {
             recoveries::all(),
             locks::all(),
             cached_locks::all(),
+            journals::all(),
             leases::all(),
             delegations::all(),
             races::all(),

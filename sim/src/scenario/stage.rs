@@ -22,6 +22,7 @@ pub mod feed;
 pub mod flushes;
 pub mod growth;
 mod history;
+pub mod journal;
 pub mod lease;
 pub mod locality;
 mod lock;

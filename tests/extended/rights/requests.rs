@@ -9,6 +9,7 @@ mod gateway;
 use crate::permissions::all_calls;
 use dfs_core::limit::READ_TOKEN_MS;
 use dfs_core::model::refusal::Refusal;
+use dfs_core::model::{EndJournal, JournalId, PublicKey};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{
     ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, HolderId, InodeId, MountId, OperationId,
@@ -20,6 +21,7 @@ use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::chunk::{
     CheckCopies, ChunkRead, HeldChunks, RangeSupply, ReadChunks, ReadRanges, WriteChunk,
 };
+use dfs_core::wire::journal::{OpenJournal, WriteJournal};
 use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::{BACKUPS, CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, RequestRow, Requirement, Service};
@@ -568,6 +570,17 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
             },
         ),
         case(By::Id, CheckCopies { blob: chunk.blob, copies: vec![], token }),
+        case(By::Id, WriteJournal { journal: JournalId(chunk.blob), token }),
+        case(By::Nothing, EndJournal { journal: chunk.blob.number, needs_replay: true }),
+        case(
+            By::Id,
+            fixture.once(OpenJournal {
+                file: fixture.file.inode,
+                holder: HolderId(1),
+                key: PublicKey([0; 32]),
+                avoided: Vec::new(),
+            }),
+        ),
         case(By::Id, OpenInSnapshot { start: snapshot_root, name: Some(name("secret-file")) }),
         case(By::Id, ListInSnapshot { directory: snapshot_root, after: None, limit: 9 }),
         case(
@@ -979,7 +992,8 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
                 "add a case for {}",
                 row.name
             );
-            let is_storage = matches!(service, Service::Replicas | Service::Backups);
+            let is_storage =
+                matches!(service, Service::Replicas | Service::Backups | Service::Chunks);
             let node = if is_storage { &storage_nodes[1] } else { &metadata };
             let error = all_calls(service)[usize::from(row.method) - 1](peer, node).await;
             judge(row, By::Nothing, error.map_or(Ok(String::new()), Err));

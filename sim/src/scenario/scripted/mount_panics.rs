@@ -25,6 +25,7 @@ pub const MOUNT_TASKS: &[TaskName] = &[
     TaskName::CachedFileCheck,
     TaskName::MountTimer,
     TaskName::FileStore,
+    TaskName::FileJournal,
     TaskName::StreamUpload,
     TaskName::Spill,
     TaskName::FileRelease,
@@ -34,6 +35,7 @@ pub const MOUNT_TASKS: &[TaskName] = &[
 /// The tasks whose first panic fails the mount. Each has its own scenario.
 const FATAL_TASKS: &[TaskName] = &[
     TaskName::FileStore,
+    TaskName::FileJournal,
     TaskName::StreamUpload,
     TaskName::Spill,
     TaskName::FileRelease,
@@ -57,6 +59,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("A mount that cannot renew its session stores its bytes and fails."),
         scripted("mount-store-panics", 1, 3, write_back_panics)
             .shows("A mount fails if a store panics during its commit, and does not append twice."),
+        scripted("mount-journal-panics", 1, 3, journal_panics)
+            .shows("A mount fails if the task of a journal panics, and stores its bytes."),
         scripted("mount-upload-panics", 1, 3, upload_panics)
             .shows("A mount fails if a running upload panics, and stores its other files."),
         scripted("mount-spill-panics", 1, 3, spill_panics).shows(
@@ -236,6 +240,21 @@ async fn release_panics(stage: &Stage<'_>) {
     stage.expect_error(&mut writer, [Close(LOCKED)], Errno::IO).await;
 
     expect_failure(stage, &mut writer, &mut observer, TaskName::FileRelease).await;
+}
+
+/// Without its task, nothing would fold or return a journal.
+async fn journal_panics(stage: &Stage<'_>) {
+    let [mut writer, mut observer] = start_with_dirty_data(stage).await;
+    stage.execute(&mut writer, [Open(3, "synced".into(), Access::CREATE)]).await;
+
+    panic_in_mount(stage, &writer, TaskName::FileJournal).await;
+    for _ in 0..20 {
+        let _ = writer.call(Write(3, 0, "new".into())).await;
+        let _ = writer.call(Sync(3)).await;
+    }
+
+    until_mount_fails(stage, &writer).await;
+    expect_failure(stage, &mut writer, &mut observer, TaskName::FileJournal).await;
 }
 
 /// A mount that panics in its final write-back reports the panic, and still saves its data.

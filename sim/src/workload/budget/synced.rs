@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dfs_client::{Client, ClientError, FileChange, FileName, StageRequest, StagedUpload};
 use dfs_core::limit::{PENDING_COPY_LEASE_MS, SWEEP_PAUSE_MS};
 use dfs_core::types::id::InodeId;
-use dfs_core::wire::metadata::{Commit, CommitTarget, DelegationMode, Expect, UploadTarget};
+use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, UploadTarget};
 use futures_util::future::{FutureExt, try_join_all};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -144,9 +144,9 @@ impl BudgetTest<'_> {
         try_join_all(writes).await.map(drop)
     }
 
-    /// Starts a mount, creates the image, and writes until blobs are prepared ahead.
+    /// Starts a mount without journals, creates the image, and writes until blobs are prepared ahead.
     async fn mount_image(&self) -> Result<Kernel, AnyError> {
-        let mount = self.mount_holder(Some(DelegationMode::NewFiles)).await?;
+        let mount = self.mount_holder(None).await?;
         let content = vec![1; IMAGE_BLOCKS as usize * BLOCK_BYTES];
         mount.thread(MAIN_THREAD).write_file(IMAGE, &content).await?;
 

@@ -16,6 +16,9 @@ const LARGE_BYTES: u64 = 5 * 1024 * 1024;
 /// Probability of a large write, in parts per million.
 const LARGE_PPM: u32 = 15_000;
 
+/// Probability that a write is a run of small synced ones, in parts per million.
+const SYNCED_RUN_PPM: u32 = 150_000;
+
 const ACCESSES: [Access; 9] = [
     Access::READ,
     Access::READ,
@@ -55,12 +58,39 @@ impl SharedTree<'_> {
                     return self.race_appends(path, random.within(8..=5_000)).await;
                 }
                 Call::MakeDirectory(path) if is_race => return self.race_directories(path).await,
+                Call::Write(descriptor, offset, _)
+                    if self.is_predictable(interface, &call) && random.chance(SYNCED_RUN_PPM) =>
+                {
+                    return Box::pin(self.sync_often(interface, *descriptor, *offset, random))
+                        .await;
+                }
                 _ if self.is_predictable(interface, &call) => {
                     return self.call(interface, call).await;
                 }
                 _ => {}
             }
         }
+    }
+
+    /// Writes and syncs so often that the file gets a journal. The next calls meet its records.
+    async fn sync_often(
+        &mut self,
+        interface: Interface,
+        descriptor: Descriptor,
+        start: u64,
+        random: &mut Random,
+    ) -> Verdict {
+        for _ in 0..random.within(12..=20) {
+            let bytes = self.new_content(random.within(8..=300));
+            let write = Call::Write(descriptor, start + random.within(0..=1_000), bytes);
+            for call in [write, Call::Sync(descriptor)] {
+                if !self.is_predictable(interface, &call) {
+                    return Ok(());
+                }
+                self.call(interface, call).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Draws a call that takes a path.

@@ -140,6 +140,13 @@ groups:
         annotations:
           problems: chunks_unavailable
           summary: "some chunks have no intact replica on a live node; dfs-cli fsck --unavailable lists the files"
+      - alert: DfsJournalsWaiting
+        expr: max(dfs_problems{kind="journals_waiting"}) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          problems: journals_waiting
+          summary: "files cannot be used until their journals are replayed; see dfs-cli status"
       - alert: DfsRepairStuck
         expr: max(dfs_repair_chunks_underreplicated) > 0 and max(increase(dfs_repair_copies_total[15m])) == 0 unless on () dfs_maintenance == 1
         for: 15m

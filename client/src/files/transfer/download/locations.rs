@@ -209,6 +209,12 @@ impl Locations {
         Some(GroupPage { groups: vec![group.clone()], addresses, tokens })
     }
 
+    /// Returns a chunk's checksum, or `None` if the leader has not sent it.
+    pub(super) fn checksum_of(&self, index: ChunkIndex) -> Option<Digest> {
+        let group = self.groups.iter().find(|group| group.group == index.group())?;
+        Some(group.chunks.get(index.slot() as usize)?.checksum)
+    }
+
     /// Returns true if the replicas without known damage can supply a chunk.
     pub(super) fn is_intact(&self, index: ChunkIndex) -> bool {
         self.groups

@@ -5,6 +5,7 @@
 
 use super::LOCATION_BYTES_MAX;
 use super::cache::LocationCache;
+use super::locations::Locations;
 use super::segment::groups_of;
 use crate::files::connection::ClientContext;
 use crate::files::error::ClientError;
@@ -13,6 +14,7 @@ use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{ChunkIndex, GroupIndex, InodeId};
 use dfs_core::wire::metadata::{Extent, FileBlob, GroupPage, KeptBlob};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Finds the replicas and checksums of a file's chunks.
 pub(crate) struct BlobLocator<'a> {
@@ -45,6 +47,15 @@ impl<'a> BlobLocator<'a> {
         blob: KeptBlob,
         group: GroupIndex,
     ) -> Result<GroupPage, ClientError> {
+        let locations = self.locations(blob, group).await?;
+        locations.page_of(group).ok_or(ClientError::InvalidReply("a group of the blob is missing"))
+    }
+
+    async fn locations(
+        &mut self,
+        blob: KeptBlob,
+        group: GroupIndex,
+    ) -> Result<Arc<Locations>, ClientError> {
         let groups = groups_of((0..blob.size).into(), blob.chunk_size)?;
         if !groups.contains(&group.0) {
             return Err(ClientError::InvalidReply("an extent ends after its blob"));
@@ -56,8 +67,7 @@ impl<'a> BlobLocator<'a> {
             let neighbours = || self.next_small_blobs();
             self.cache.locate_together(self.client, vec![source], neighbours).await?;
         }
-        let locations = self.cache.locate_group(self.client, source, group, &groups).await?;
-        locations.page_of(group).ok_or(ClientError::InvalidReply("a group of the blob is missing"))
+        self.cache.locate_group(self.client, source, group, &groups).await
     }
 
     /// Returns a chunk's checksum, which is [`Digest::UNKNOWN`] if the leader conceals it.
@@ -69,11 +79,8 @@ impl<'a> BlobLocator<'a> {
         blob: KeptBlob,
         index: ChunkIndex,
     ) -> Result<Digest, ClientError> {
-        let page = self.locate(blob, index.group()).await?;
-        match page.groups[0].chunks.get(index.slot() as usize) {
-            Some(chunk) => Ok(chunk.checksum),
-            None => Err(ClientError::InvalidReply("a page of locations is missing a chunk")),
-        }
+        let checksum = self.locations(blob, index.group()).await?.checksum_of(index);
+        checksum.ok_or(ClientError::InvalidReply("a page of locations is missing a chunk"))
     }
 
     fn next_small_blobs(&self) -> Vec<FileBlob> {

@@ -64,6 +64,9 @@ impl NodeParts {
                             recovered metadata.";
                 metrics.gauge("dfs_unknown_chunks", help, heartbeat.scrub.unknown_chunks().chunks);
                 add_transfer_metrics(&mut metrics, *heartbeat.node.traffic.lock());
+                let help = "Replicas that an upload did not wait for, and that are sent again.";
+                let resent = heartbeat.node.replicator.resent();
+                metrics.counter("dfs_replicas_resent_total", help, resent);
                 add_heartbeat_metrics(&mut metrics, &heartbeat.meter);
             }
         }

@@ -63,6 +63,8 @@ pub struct ReplicatorHandle {
     pub slot: ActorSlot<ReplicatorMessage>,
     /// The number of replicas that this node still has to create for finished uploads.
     pending: Arc<AtomicU64>,
+    /// The number of replicas that uploads have left to the actor since the node started.
+    resent: Arc<AtomicU64>,
     work: Arc<Mutex<OrderWork>>,
 }
 
@@ -82,12 +84,19 @@ impl ReplicatorHandle {
     ///
     /// `length` is the size of the chunk in bytes.
     pub fn catch_up(&self, job: CopyJob, length: u32, checksum: Digest) {
+        self.resent.fetch_add(1, Ordering::Relaxed);
         self.add(QueuedCopy {
             target: Some(job.target),
             priority: Priority::Upload,
             deadline: Instant::now() + Duration::from_millis(PENDING_COPY_WITHIN_MS),
             tasks: vec![CopyTask::Upload { job, length, checksum }],
         });
+    }
+
+    /// Returns how often [`ReplicatorHandle::catch_up`] was called.
+    #[must_use]
+    pub fn resent(&self) -> u64 {
+        self.resent.load(Ordering::Relaxed)
     }
 
     /// Queues an order of the metadata leader.

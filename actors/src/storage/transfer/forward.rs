@@ -18,7 +18,7 @@ use dfs_core::wire::chunk::{ReplicaWritten, WriteAnswer, WriteReplica, WriteTrai
 use dfs_transport::connection::PeerConnection;
 use dfs_transport::exchange::{CallError, ReceiveHalf, SendHalf, TransferLimits};
 use dfs_transport::world::OwnedTask;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
@@ -53,10 +53,19 @@ pub struct Forward {
     /// True once the replica is ready to receive the chunk, or already has it.
     pub accepted: bool,
     pieces: mpsc::UnboundedSender<Piece>,
-    /// The free space in the buffer, as one permit per byte. It limits the data in `pieces`.
-    buffer_space: Arc<Semaphore>,
+    /// How long the primary has waited for space in the buffer.
+    pub delay: Duration,
+    link: Arc<ReplicaLink>,
     #[allow(dead_code, reason = "held: the task ends, and its stream is reset, with the forward")]
     task: OwnedTask<()>,
+}
+
+/// What a [`Forward`] shares with its task.
+struct ReplicaLink {
+    /// The free space in the buffer, as one permit per byte.
+    buffer_space: Semaphore,
+    /// The connection to the replica, once a chunk that is not eager has been offered on it.
+    connection: OnceLock<PeerConnection>,
 }
 
 /// Describes how to forward a client's chunk. It is the same for all replicas.
@@ -86,24 +95,19 @@ impl Forward {
         events: Events,
     ) -> Forward {
         let (sender, pieces) = mpsc::unbounded_channel();
-        let buffer_space = Arc::new(Semaphore::new(FORWARD_BUFFER_BYTES));
+        let link = Arc::new(ReplicaLink {
+            buffer_space: Semaphore::new(FORWARD_BUFFER_BYTES),
+            connection: OnceLock::new(),
+        });
 
         let sending_node = node.clone();
-        let task_buffer_space = buffer_space.clone();
+        let task_link = link.clone();
         let task = node.scope.spawn_request(async move {
             let outcome = if chunk.is_eager {
                 send_eagerly(&sending_node, replica, &chunk, pieces).await
             } else {
                 let on_accept = || drop(events.send((index, ForwardEvent::Accepted)));
-                send_streaming(
-                    &sending_node,
-                    replica,
-                    &chunk,
-                    on_accept,
-                    pieces,
-                    &task_buffer_space,
-                )
-                .await
+                send_streaming(&sending_node, replica, &chunk, on_accept, pieces, &task_link).await
             };
 
             let event = match outcome {
@@ -113,14 +117,15 @@ impl Forward {
             let _ = events.send((index, event));
 
             // Wake the primary if it is waiting for buffer space.
-            task_buffer_space.close();
+            task_link.buffer_space.close();
         });
 
         Forward {
             node: replica.node,
             accepted: false,
             pieces: sender,
-            buffer_space,
+            delay: Duration::ZERO,
+            link,
             task: task.owned(),
         }
     }
@@ -131,10 +136,22 @@ impl Forward {
         // forever.
         let bytes = u32::try_from(payload.len().min(FORWARD_BUFFER_BYTES)).unwrap_or(u32::MAX);
         // This fails if the task has ended. The primary then learns the reason from `events`.
-        if let Ok(permit) = self.buffer_space.acquire_many(bytes).await {
+        if let Ok(permit) = self.link.buffer_space.acquire_many(bytes).await {
             // The sending task returns the permits once it has sent the data.
             permit.forget();
             let _ = self.pieces.send(Piece::Payload(payload));
+        }
+    }
+
+    /// Waits until no transfer to the replica, of any chunk, has made progress for `limit`.
+    ///
+    /// Returns at once if there is no connection yet.
+    pub fn stalled(&self, limit: Duration) -> impl Future<Output = ()> + use<> {
+        let link = self.link.clone();
+        async move {
+            if let Some(connection) = link.connection.get() {
+                connection.stalled(limit).await;
+            }
         }
     }
 
@@ -204,9 +221,10 @@ async fn send_streaming(
     chunk: &ForwardedChunk,
     on_accept: impl FnOnce(),
     mut pieces: mpsc::UnboundedReceiver<Piece>,
-    buffer_space: &Semaphore,
+    link: &ReplicaLink,
 ) -> Result<ReplicaWritten, CallError> {
     let (mut send, mut receive) = offer(node, replica, chunk).await?;
+    let _ = link.connection.set(receive.connection().clone());
     let existing_checksum = already_held(&mut receive).await?;
     on_accept();
 
@@ -219,7 +237,7 @@ async fn send_streaming(
                 Piece::Payload(payload) => {
                     let bytes = payload.len();
                     send.send_payload(payload).await?;
-                    buffer_space.add_permits(bytes);
+                    link.buffer_space.add_permits(bytes);
                 }
                 Piece::Trailer(sums, completion_time) => {
                     latency_start = Some(completion_time);

@@ -20,6 +20,9 @@
 //! 5. The next heartbeat reports the chunk, so that drains and repair find it before the client has
 //!    reported it.
 //!
+//! Under load, all transfers of a healthy replica are slow. So in steps 2 and 4, a replica whose
+//! connection makes progress gets more time, in proportion to the time that the write has taken.
+//!
 //! A small chunk skips step 1. It arrives together with its request, and the primary forwards both
 //! together (an *eager* write).
 //!
@@ -50,7 +53,7 @@ use dfs_engine::chunk_store::{BeginWrite, ChunkWriter};
 use dfs_transport::connection::PeerConnection;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, ReceiveHalf, SendHalf};
-use futures_util::future::{Fuse, FusedFuture, FutureExt};
+use futures_util::future::{Fuse, FusedFuture, FutureExt, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;
 use std::pin::pin;
@@ -60,6 +63,10 @@ use tokio::time::{Instant, timeout_at};
 
 /// The longest wait for the remaining replicas, before the reply or after it.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(STRAGGLER_WAIT_MS);
+/// A busy replica may delay a write by this many times the time that the write took otherwise.
+const BUSY_WAIT_FACTOR: u32 = 2;
+/// The longest wait for a busy replica that the quorum does not need.
+const BUSY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Serves one [`WriteChunk`] request, with which a client uploads a chunk.
 ///
@@ -426,6 +433,7 @@ struct Replication<'a> {
     /// again.
     blameless: Vec<NodeId>,
     events: mpsc::UnboundedReceiver<(usize, ForwardEvent)>,
+    started_at: Instant,
     /// When the last byte arrived from the client. Until then, when the write began.
     received_at: Instant,
 }
@@ -465,6 +473,7 @@ impl<'a> Replication<'a> {
             durable: Vec::new(),
             blameless: Vec::new(),
             events,
+            started_at: Instant::now(),
             received_at: Instant::now(),
         }
     }
@@ -603,8 +612,7 @@ impl<'a> Replication<'a> {
         for (index, replica) in request.replicas.iter().enumerate() {
             let Some(forward) = &self.forwards[index] else { continue };
 
-            // Wait for a replica that the quorum needs as long as any data flows. Other replicas
-            // get a fixed timeout.
+            // Wait for a replica that the quorum needs as long as any data flows.
             let is_needed =
                 !request.has_quorum(|node| node != replica.node && self.may_store(node));
             let timeout = if is_needed {
@@ -612,16 +620,21 @@ impl<'a> Replication<'a> {
             } else {
                 Duration::from_millis(FORWARD_STALL_MS)
             };
-            tokio::select! {
+            let start = Instant::now();
+            let is_buffered = tokio::select! {
                 biased;
-                () = forward.push(payload.clone()) => continue,
-                () = self.client.stalled(timeout), if is_needed => {}
-                () = async { self.node.scope.stopwatch().reach(timeout).await }, if !is_needed => {}
+                () = forward.push(payload.clone()) => true,
+                () = self.client.stalled(timeout), if is_needed => false,
+                () = self.wait_for_spare(forward, timeout), if !is_needed => false,
+            };
+            if is_buffered && let Some(forward) = &mut self.forwards[index] {
+                forward.delay += start.elapsed();
+                continue;
             }
 
             tracing::info!(
                 chunk = %self.request.chunk,
-                replica = %forward.node,
+                replica = %replica.node,
                 "dropped a replica that is too slow"
             );
             self.node.record_latency(*replica, timeout);
@@ -652,7 +665,9 @@ impl<'a> Replication<'a> {
             let extra_wait = self.received_at.elapsed().saturating_sub(2 * quorum_time);
             self.node.latencies.spend_allowance(extra_wait);
         } else if has_quorum {
-            self.await_stragglers(STRAGGLER_WAIT).await;
+            let waits = self.forwards.iter().flatten();
+            let waits = waits.map(|forward| self.wait_for_spare(forward, STRAGGLER_WAIT));
+            self.await_forwards(join_all(waits)).await;
         }
 
         let continues = has_quorum && is_small && self.is_forwarding();
@@ -694,13 +709,41 @@ impl<'a> Replication<'a> {
 
     /// Waits for the remaining replicas, for at most `grace_period` and [`STRAGGLER_WAIT`].
     async fn await_stragglers(&mut self, grace_period: Duration) {
-        let mut timer = pin!(wait_for_stragglers(self.node, grace_period));
+        self.await_forwards(wait_for_stragglers(self.node, grace_period)).await;
+    }
+
+    /// Waits for the remaining replicas, until `timer` ends.
+    async fn await_forwards(&mut self, timer: impl Future) {
+        let mut timer = pin!(timer);
         while self.is_forwarding() {
             tokio::select! {
                 biased;
                 Some((index, event)) = self.events.recv() => self.handle_event(index, event),
-                () = &mut timer => break,
+                _ = &mut timer => break,
             }
+        }
+    }
+
+    /// Returns the timer for a replica that the quorum does not need. It runs for `patience`, or
+    /// longer while the replica is merely busy.
+    fn wait_for_spare(
+        &self,
+        forward: &Forward,
+        patience: Duration,
+    ) -> impl Future<Output = ()> + use<'a> {
+        let own_time = self.started_at.elapsed().saturating_sub(forward.delay);
+        let limit = (BUSY_WAIT_FACTOR * own_time).min(BUSY_WAIT_MAX);
+        let stall = forward.stalled(patience);
+        let scope = &self.node.scope;
+
+        async move {
+            let stopwatch = scope.stopwatch();
+            tokio::select! {
+                biased;
+                () = stopwatch.reach(limit) => {}
+                () = stall => {}
+            }
+            stopwatch.reach(patience).await;
         }
     }
 

@@ -4,6 +4,7 @@ use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, Pause, SlowSync};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Holder, NonHolder, Storage, User};
 use crate::scenario::stage::packets::set_link;
+use crate::scenario::stage::repair_cost::expect_resent_at_most;
 use crate::world::network::Link;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -21,6 +22,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("Many small files and a long listing pass a slow link (22, 26)."),
         scripted("narrow-replication", 3, 3, narrow_replication)
             .shows("An upload waits for storage nodes that have slow links (22).")
+            .large_chunks(),
+        scripted("overloaded-replicas", 3, 3, overloaded_replicas)
+            .shows("Replicas that are only busy are not dropped and sent again (22).")
             .large_chunks(),
         scripted("narrow-repair", 3, 4, narrow_repair)
             .shows("Repair finishes replicas that take minutes on a slow link (23).")
@@ -106,6 +110,13 @@ async fn narrow_replication(stage: &Stage<'_>) {
     // No file may fail over, that is, switch to other storage nodes during its upload.
     stage.upload("up/a", mib(4)).within(seconds(60)).await;
     stage.expect_failover_percent_at_most("up", 0).await;
+}
+
+/// Checks that many uploads, each of which gets a small share of every node, send little twice.
+async fn overloaded_replicas(stage: &Stage<'_>) {
+    stage.narrow_link(AllStorage, 80_000).await;
+    stage.upload_flood("up", 8, mib(4)).await;
+    expect_resent_at_most(stage, 0).await;
 }
 
 /// Checks that repair completes although its only possible target has a very slow link.

@@ -141,6 +141,15 @@ pub async fn delay_disks(stage: &Stage<'_>, nodes: Nodes, delay_ms: u64) {
     stage.change("delay the disk of", nodes, delay).await;
 }
 
+/// Requires that uploads have left at most `limit` replicas to be sent again.
+pub async fn expect_resent_at_most(stage: &Stage<'_>, limit: u64) {
+    let check = async {
+        let resent = sum_metrics(stage, "dfs_replicas_resent_total").await?;
+        require(resent <= limit, || format!("{resent} were sent again"))
+    };
+    stage.step(format_args!("at most {limit} replicas are sent again"), check).await;
+}
+
 /// Adds up the series that begin with `prefix`, over all running nodes.
 async fn sum_metrics(stage: &Stage<'_>, prefix: &str) -> Result<u64, AnyError> {
     let mut sum = 0;

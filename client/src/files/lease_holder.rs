@@ -163,12 +163,16 @@ impl LeaseHolder {
     /// That must hold for as long as the kernel may cache a reply.
     #[must_use]
     pub fn protects(&self, directory: InodeId) -> bool {
-        let (is_valid, is_leased) = self.state.with_cache(|cache, now| {
-            (cache.valid_epoch(now + KERNEL_LEASE_MAX).is_some(), cache.has_lease(directory))
-        });
+        let is_leased = self.state.cache.lock().has_lease(directory);
         let is_deferred =
             || self.state.queue.read_overlay(|overlay| overlay.find(directory).is_some());
-        is_valid && (is_leased || is_deferred())
+        self.outlasts_kernel() && (is_leased || is_deferred())
+    }
+
+    /// Returns true if the leases stay valid for as long as the kernel may cache a reply.
+    #[must_use]
+    pub fn outlasts_kernel(&self) -> bool {
+        self.state.with_cache(|cache, now| cache.valid_epoch(now + KERNEL_LEASE_MAX).is_some())
     }
 
     /// Returns true if a lease shows a file at `revision`, apart from our own running change.

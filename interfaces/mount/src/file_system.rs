@@ -18,8 +18,8 @@ use crate::interface::{
 use crate::kernel::OpenFile;
 use crate::names::OpenDirectory;
 use crate::settings::MountSettings;
-use crate::state::Author;
 use crate::state::permissions::ROOT_USER;
+use crate::state::{Author, ShowMode};
 use crate::volume::{Supervision, Volume};
 use crate::writing::{Durability, Requester, StoreCause};
 use bytes::Bytes;
@@ -199,12 +199,17 @@ impl FileSystem {
                 let inode =
                     self.volume.names.look_up(&parent, name, self.caller.thread, prefetch).await?;
                 self.volume.names.remember_if_listable(&inode);
+                let keeps_pages =
+                    can_void_reply(&inode) && self.volume.kernel.drop_written_pages(&inode).await;
                 self.volume.reading.update_found(&inode, self.caller.thread).await?;
 
                 drop(request);
                 let name = EntryName::new(parent.id, name);
-                let entry =
-                    self.volume.names.entry_in(directory, &name, &inode, self.caller.thread);
+                let entry = if keeps_pages {
+                    self.volume.names.entry_with_old_mtime(&inode)
+                } else {
+                    self.volume.names.entry_in(directory, &name, &inode, self.caller.thread)
+                };
                 self.volume.kernel.handle_reply(&inode, entry.attributes_valid, self.caller.thread);
 
                 // An unreadable file can still be found.
@@ -251,21 +256,27 @@ impl FileSystem {
         let request = inode.state.lock().kernel().begin_request();
         let since = self.volume.names.begin_attribute_request(inode);
         self.root.update(inode, since).await?;
-        let keeps_pages =
-            purpose == AttributeUse::Read && self.volume.kernel.drop_written_pages(inode).await;
-        self.volume.kernel.drop_unnoticed_stale_pages(inode).await;
+        let kernel = &self.volume.kernel;
+        let may_keep_pages = purpose == AttributeUse::Read || can_void_reply(inode);
+        let keeps_pages = may_keep_pages && kernel.drop_written_pages(inode).await;
+        kernel.drop_unnoticed_stale_pages(inode).await;
 
         drop(request);
         inode.state.lock().kernel_mut().handle_asked(self.caller.thread, Instant::now());
-        let mut attributes = if keeps_pages {
-            self.volume.names.attributes_before_read(inode)
-        } else {
-            self.volume.names.finish_attribute_request(inode)
+        let names = &self.volume.names;
+        let mut attributes = match purpose {
+            AttributeUse::Read if keeps_pages => names.show(inode, ShowMode::OldMtime),
+            AttributeUse::Read if kernel.protect(inode) => names.show(inode, ShowMode::Protected),
+            AttributeUse::Stat if keeps_pages && can_void_reply(inode) => {
+                kernel.drop_attributes(inode.number());
+                names.show(inode, ShowMode::Voided)
+            }
+            _ => names.finish_attribute_request(inode),
         };
         if self.root.is_unconfirmed(attributes.number) {
             attributes.valid = Duration::ZERO;
         }
-        self.volume.kernel.handle_reply(inode, attributes.valid, self.caller.thread);
+        kernel.handle_reply(inode, attributes.valid, self.caller.thread);
         Ok(attributes)
     }
 
@@ -867,9 +878,10 @@ impl FileSystem {
             .locks
             .session_of(self.caller.process)?
             .map(|_| self.volume.locks.await_change(receiver));
+        let name_change = self.volume.kernel.begin_name_change();
         let change = async move {
             // Dropping the sender tells the guard that the change has ended.
-            let _sender = sender;
+            let _guards = (sender, name_change);
             change.await
         };
 
@@ -954,4 +966,8 @@ fn check_namespace(files: &FileSystem, name: &str) -> Result<(), Errno> {
         || is_acl(name)
         || (is_privileged_attribute(name) && !files.is_personal());
     is_supported.ok_or(Errno::NOTSUP)
+}
+
+fn can_void_reply(inode: &Inode) -> bool {
+    inode.state.lock().shown().can_void_reply()
 }

@@ -10,6 +10,7 @@
 mod handle_table;
 mod invalidation;
 mod open_file;
+mod protected_files;
 mod unhandled_replies;
 mod unverified_files;
 
@@ -25,6 +26,7 @@ use crate::limit::{CACHE_TIME, ROUND_PAUSE_PER_FILE, SYSTEM_CALL_PAUSE, SYSTEM_C
 use crate::state::permissions::Credentials;
 use dfs_client::InodeId;
 use parking_lot::Mutex;
+use protected_files::ProtectedFiles;
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -45,6 +47,7 @@ pub struct Kernel {
     cache: OnceLock<Arc<dyn KernelCache>>,
     processes: OnceLock<Arc<dyn ProcessTree>>,
     files: HandleTable<OpenFile>,
+    protected_files: Mutex<ProtectedFiles>,
     unverified_files: Mutex<UnverifiedFiles>,
     unhandled_replies: Mutex<UnhandledReplies>,
     /// Held during [`Kernel::fence_old_replies`].
@@ -60,6 +63,7 @@ impl Kernel {
             cache: OnceLock::new(),
             processes: OnceLock::new(),
             files: HandleTable::new(),
+            protected_files: Mutex::default(),
             unverified_files: Mutex::new(UnverifiedFiles::new(context.leases.recalls())),
             unhandled_replies: Mutex::default(),
             fence_turn: ().into(),
@@ -181,6 +185,7 @@ impl Kernel {
         self.files.remove(handle);
         if !file.inode.state.lock().handles().has_several() {
             self.unverified_files.lock().remove(file.inode.id);
+            self.protected_files.lock().numbers.remove(&file.inode.number());
         }
     }
 

@@ -24,7 +24,7 @@ use crate::inode::{Inode, LiveInodes};
 use crate::interface::{Attributes, Entry, FileKind, InodeNumber};
 use crate::kernel::Kernel;
 use crate::limit::{CACHE_TIME, MetadataMemory};
-use crate::state::Lifecycle;
+use crate::state::{Lifecycle, ShowMode};
 use dfs_core::lease::read_lease::{KernelLease, KernelLeaseId};
 use dfs_core::types::id::CommitNumber;
 use dfs_core::wire::metadata::{DirectoryName, FoundEntry, SNAPSHOTS_DIRECTORY};
@@ -93,22 +93,18 @@ impl Names {
     ///
     /// The kernel may not cache those of a directory: see `directory_cache`.
     pub fn attributes(&self, inode: &Inode) -> Attributes {
-        let mut attributes = self.show(inode);
+        let mut attributes = self.show(inode, ShowMode::Current);
         if inode.is_live_directory() {
             attributes.valid = Duration::ZERO;
         }
         attributes
     }
 
-    /// Like [`Names::attributes`], for the request that precedes a read of a file.
-    pub fn attributes_before_read(&self, inode: &Inode) -> Attributes {
+    /// Returns an inode's attributes for a reply, and records that the kernel gets them.
+    pub fn show(&self, inode: &Inode, mode: ShowMode) -> Attributes {
         let ownership = self.context.ownership;
-        inode.state.lock().show_before_read(inode.number(), ownership, Instant::now())
-    }
-
-    fn show(&self, inode: &Inode) -> Attributes {
         let mut attributes =
-            inode.state.lock().show(inode.number(), self.context.ownership, Instant::now());
+            inode.state.lock().show(inode.number(), ownership, mode, Instant::now());
         attributes.generation += self.live.first_generation(inode.id);
         attributes
     }
@@ -126,6 +122,13 @@ impl Names {
         let is_cacheable = is_known || attributes.kind == FileKind::Directory;
         let attributes_valid = if is_cacheable { attributes.valid } else { Duration::ZERO };
         Entry { attributes, attributes_valid, name_valid: Duration::ZERO }
+    }
+
+    /// Like [`Names::entry`], for a file whose pages the kernel keeps across its own writes.
+    pub fn entry_with_old_mtime(&self, inode: &Arc<Inode>) -> Entry {
+        self.remember(inode);
+        let attributes = self.show(inode, ShowMode::OldMtime);
+        Entry { attributes, attributes_valid: Duration::ZERO, name_valid: Duration::ZERO }
     }
 
     /// Like [`Names::entry`], but may let the kernel cache the name of a directory.

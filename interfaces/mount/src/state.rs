@@ -44,7 +44,7 @@ mod write_back;
 mod writers;
 
 pub use access::Access;
-pub use attributes::AttributeUpdate;
+pub use attributes::{AttributeUpdate, ShowMode};
 pub use completion::WriterId;
 pub use copy::CopiedRange;
 pub use deferral::DeferredCommit;

@@ -28,6 +28,7 @@ impl FileSystem {
     ) -> Result<Bytes, Errno> {
         let file = self.volume.kernel.file(handle)?;
         self.volume.reading.handle_flags(&file.inode, flags).await;
+        self.volume.reading.check_protection(&file.inode).await?;
 
         // The kernel does not ask for the attributes before it reads through a direct handle.
         if file.is_direct {

@@ -34,12 +34,12 @@ impl Kernel {
         }
     }
 
-    /// Makes the kernel drop a directory's attributes, and ignore those in flight.
+    /// Makes the kernel drop an inode's attributes, and ignore those in flight.
     ///
     /// This needs no worker. Without pages, the kernel takes no lock that a request can hold.
-    pub fn drop_directory_attributes(&self, directory: InodeNumber) {
+    pub fn drop_attributes(&self, inode: InodeNumber) {
         if let Some(kernel) = self.cache.get() {
-            kernel.drop_attributes(directory);
+            kernel.drop_attributes(inode);
         }
     }
 

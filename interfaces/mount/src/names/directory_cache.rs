@@ -12,6 +12,7 @@ use super::Names;
 use crate::inode::Inode;
 use crate::interface::{Attributes, InodeNumber};
 use crate::limit::CACHE_TIME;
+use crate::state::ShowMode;
 use dfs_client::InodeId;
 use dfs_core::limit::KERNEL_NAME_TIME;
 use dfs_core::wire::metadata::{Recall, Recalls};
@@ -63,7 +64,7 @@ impl Names {
             return self.attributes(inode);
         }
 
-        let attributes = self.show(inode);
+        let attributes = self.show(inode, ShowMode::Current);
         Attributes { valid: attributes.valid.min(KERNEL_NAME_TIME), ..attributes }
     }
 
@@ -94,6 +95,7 @@ impl Names {
                         inode.state.lock().doubt(Instant::now());
                     }
                     self.unprotect(id);
+                    self.kernel.unprotect_files();
                 }
                 Recall::Delegation(_) => self.unprotect_all(),
                 Recall::Name(_) | Recall::Claim(_) => {}
@@ -105,14 +107,15 @@ impl Names {
     pub(super) fn unprotect(&self, id: InodeId) {
         let directory = self.protected_directories.lock().remove(&id);
         if let Some(directory) = directory {
-            self.kernel.drop_directory_attributes(directory.number);
+            self.kernel.drop_attributes(directory.number);
         }
     }
 
     fn unprotect_all(&self) {
+        self.kernel.unprotect_files();
         let directories = std::mem::take(&mut *self.protected_directories.lock());
         for directory in directories.into_values() {
-            self.kernel.drop_directory_attributes(directory.number);
+            self.kernel.drop_attributes(directory.number);
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Before each read, the kernel refreshes expired attributes, and drops its pages if they show a
 //! change. So a read never returns older data than `stat` has shown. Taking a lock expires the
-//! attributes of all open files. Those of a file that is read with `O_DIRECT` are always expired.
+//! attributes of all open files. Those of a file that is read with `O_DIRECT` need a lease.
 //!
 //! Mappings and `sendfile` use pages without asking, and the kernel does not say which files are
 //! mapped. So the mount checks all open files that were read: at each lock or lock file, after
@@ -91,6 +91,14 @@ impl Reading {
 
         self.kernel.fence_old_replies(inode, thread).await;
         inode.state.lock().kernel_mut().handle_asked(thread, Instant::now());
+        Ok(())
+    }
+
+    /// Refreshes a file before a read, if the kernel has relied on a lease that no longer covers it.
+    pub async fn check_protection(&self, inode: &Arc<Inode>) -> Result<(), Errno> {
+        if self.kernel.has_lost_protection(inode) {
+            Box::pin(self.update_attributes(inode)).await?;
+        }
         Ok(())
     }
 

@@ -23,6 +23,19 @@ const EXTENDED_OVERHEAD_BYTES: usize = 256;
 /// The set-user-ID, set-group-ID and sticky bits of a mode.
 const SPECIAL_MODE_BITS: u32 = 0o7000;
 
+/// What a reply with attributes does to the kernel's cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShowMode {
+    /// The kernel gets the current attributes.
+    Current,
+    /// The same, and a lease lets it use them for direct reads: see `kernel/protected_files.rs`.
+    Protected,
+    /// It gets its old mtime, if that keeps its pages: see `kept_pages`.
+    OldMtime,
+    /// Only the program gets the current attributes, because an invalidation has voided the reply.
+    Voided,
+}
+
 /// The attributes that one call changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AttributeUpdate {
@@ -135,26 +148,28 @@ pub(super) struct StoredTimes {
 
 impl InodeState {
     /// Returns the attributes, including pending changes, and records that the kernel has them.
-    pub fn show(&mut self, number: InodeNumber, ownership: Ownership, now: Instant) -> Attributes {
-        let cache_time = self.shown().kernel_cache_time(now);
-        self.handle_shown(self.shown().attributes().modified, cache_time, now);
-        self.describe(number, ownership, cache_time)
-    }
-
-    /// Like [`InodeState::show`] before a read, but the mtime may be old: see `kept_pages`.
-    pub fn show_before_read(
+    pub fn show(
         &mut self,
         number: InodeNumber,
         ownership: Ownership,
+        mode: ShowMode,
         now: Instant,
     ) -> Attributes {
-        let Some(modified) = self.shown().old_mtime() else {
-            return self.show(number, ownership, now);
+        let keeps_pages = matches!(mode, ShowMode::OldMtime | ShowMode::Voided);
+        let Some(old_mtime) = self.shown().old_mtime().filter(|_| keeps_pages) else {
+            let cache_time = self.shown().kernel_cache_time(mode, now);
+            self.handle_shown(self.shown().attributes().modified, cache_time, now);
+            return self.describe(number, ownership, cache_time);
         };
 
         self.kernel.kept_pages.handle_old_mtime();
-        self.handle_shown(modified, Duration::ZERO, now);
-        Attributes { modified, ..self.describe(number, ownership, Duration::ZERO) }
+        self.handle_shown(old_mtime, Duration::ZERO, now);
+        let attributes = self.describe(number, ownership, Duration::ZERO);
+        if mode == ShowMode::Voided {
+            attributes
+        } else {
+            Attributes { modified: old_mtime, ..attributes }
+        }
     }
 
     fn describe(&self, number: InodeNumber, ownership: Ownership, valid: Duration) -> Attributes {
@@ -247,7 +262,7 @@ impl Shown<'_> {
     }
 
     /// Returns how long the kernel may cache the attributes.
-    fn kernel_cache_time(&self, now: Instant) -> Duration {
+    fn kernel_cache_time(&self, mode: ShowMode, now: Instant) -> Duration {
         // Do not cache attributes that can change unnoticed by the kernel: a write clears set-ID
         // bits, and a commit changes the times of a directory, or of a file that needs no lookup.
         let may_change = self.has_set_id()
@@ -264,8 +279,8 @@ impl Shown<'_> {
         let is_overlapped =
             !self.is_directory() && (self.kernel.awaits_reply() || self.kernel.is_contended(now));
 
-        let must_ask =
-            self.is_expired() || self.handles.has_direct_reader() || self.handles.has_lost_lock();
+        let needs_each_check = self.handles.has_direct_reader() && mode != ShowMode::Protected;
+        let must_ask = self.is_expired() || needs_each_check || self.handles.has_lost_lock();
         if may_change || has_older_size || is_overlapped || must_ask {
             Duration::ZERO
         } else if self.is_directory() {
@@ -297,7 +312,7 @@ impl Shown<'_> {
     }
 
     /// Returns the mode that stat(2) shows, with the pending changes.
-    fn mode(&self) -> Option<FileMode> {
+    pub(super) fn mode(&self) -> Option<FileMode> {
         let attributes = self.attributes();
         // A pending chmod wins. Otherwise the mode also depends on the access control list.
         if self.pending.attributes().mode.is_some() {

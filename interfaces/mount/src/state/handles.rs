@@ -46,7 +46,7 @@ impl HandleCounts {
 
     /// Returns true if each read must see all that was stored before it.
     ///
-    /// Nobody keeps the attributes by time then, so the kernel asks for them before each read.
+    /// Nobody keeps the attributes by time then, so each read needs a lease or a request.
     pub fn has_direct_reader(&self) -> bool {
         self.has_direct_reader
     }

@@ -1,8 +1,9 @@
 //! Keeps the kernel's pages of a file that only this machine changes.
 //!
 //! After a write, Linux asks for the attributes before the next read, and drops all pages if the
-//! mtime is new. So that request gets the old mtime. Programs never see it, because the kernel may
-//! not cache the reply, and `stat` sends a request without a handle.
+//! mtime is new. So that request gets the old mtime, and so does a lookup. Programs never see it,
+//! because the kernel may not cache the reply, and `stat` sends a request without a handle. That one
+//! gets the true mtime after an invalidation, so Linux shows the reply without taking it.
 //!
 //! Each read then costs a request to the mount. Once these have cost about as much as fetching the
 //! pages again, the kernel gets the true mtime.

@@ -22,6 +22,7 @@ use crate::limit::{CACHE_TIME, CONTENTION_TIME};
 use dfs_client::Revision;
 use dfs_core::limit::KERNEL_LEASE_MAX;
 use dfs_core::types::time::FileTime;
+use dfs_core::wire::metadata::{FileMode, FileOwner};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -43,6 +44,8 @@ pub struct KernelView {
     pub kept_pages: KeptPages,
     /// The attributes that the kernel received last.
     shown: Option<ShownAttributes>,
+    /// True if two replies differed in their permissions. The kernel may have ignored the second.
+    has_changed_permissions: bool,
     /// Until when the kernel may use these attributes without asking.
     attributes_valid_until: Option<Instant>,
     /// The last attributes that the kernel was allowed to cache.
@@ -73,6 +76,7 @@ struct ShownAttributes {
     size: u64,
     modified: FileTime,
     changed: FileTime,
+    permissions: (Option<FileMode>, Option<FileOwner>),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -257,7 +261,10 @@ impl InodeState {
         }
 
         let changed = self.shown().changed();
-        self.kernel.shown = Some(ShownAttributes { size, modified, changed });
+        let permissions = self.shown().mode_and_owner();
+        self.kernel.has_changed_permissions |=
+            self.kernel.shown.is_some_and(|shown| shown.permissions != permissions);
+        self.kernel.shown = Some(ShownAttributes { size, modified, changed, permissions });
         let thread = self.kernel.recipient.take();
         if !cache_time.is_zero() {
             self.kernel.cacheable = Some(CacheableAttributes { shown_at: now, changed });
@@ -311,6 +318,21 @@ impl Shown<'_> {
         let is_useful = !is_direct && self.kernel.kept_pages.are_worth_keeping();
         (is_useful && self.kernel.can_keep_pages() && old_mtime != self.attributes().modified)
             .then_some(old_mtime)
+    }
+
+    /// Returns true if the kernel keeps its pages, and needs nothing else from the next reply.
+    ///
+    /// It knows the size from its own writes, but checks permissions against the cached mode.
+    pub fn can_void_reply(&self) -> bool {
+        let kernel = &self.kernel;
+        self.old_mtime().is_some()
+            && kernel.remote_change_at.is_none()
+            && !kernel.has_changed_permissions
+            && kernel.shown.is_some_and(|shown| shown.permissions == self.mode_and_owner())
+    }
+
+    fn mode_and_owner(&self) -> (Option<FileMode>, Option<FileOwner>) {
+        (self.mode(), self.attributes().owner)
     }
 
     /// Returns true if the kernel cached attributes of this file after `time` that are outdated.

@@ -466,7 +466,9 @@ fn pages_outlive_an_evicted_inode_only_if_the_revision_is_the_same() {
 #[test]
 fn a_reply_from_before_a_remote_change_is_fenced_before_another_thread_gets_one() {
     let ownership = Ownership::of_process(true, None);
-    let show = |state: &mut InodeState, now| state.show(InodeNumber(5), ownership, now).valid;
+    let show = |state: &mut InodeState, now| {
+        state.show(InodeNumber(5), ownership, ShowMode::Current, now).valid
+    };
 
     for (second_thread, is_contended) in [(7, false), (8, true)] {
         let (mut state, start) = stored_file();
@@ -503,13 +505,13 @@ fn a_read_gets_the_old_mtime_only_while_the_pages_are_current_and_worth_it() {
         let (mut state, now) = stored_file();
         state.handle_opened(true);
         state.kernel.handle_pages_dropped(state.kernel.missed_generation().unwrap_or(0));
-        state.show(InodeNumber(5), ownership, now);
+        state.show(InodeNumber(5), ownership, ShowMode::Current, now);
         state.handle_read();
         state.edit().handle_write(0..1, DirtyBytes::Spilled, WritePosition::Offset, FileTime(777));
         state
     };
     let is_old = |state: &mut InodeState| {
-        let attributes = state.show_before_read(InodeNumber(5), ownership, Instant::now());
+        let attributes = state.show(InodeNumber(5), ownership, ShowMode::OldMtime, Instant::now());
         let is_old = attributes.modified != FileTime(777);
         assert!(!is_old || attributes.valid.is_zero(), "`stat` must not see it");
         is_old

@@ -17,6 +17,8 @@ const PERIODIC_REQUESTS: [&str; 5] =
     ["renew_leases", "renew_session", "report_located_host", "report_writes", "who_leads"];
 /// The start of a line in the metrics that counts requests of clients.
 const REQUESTS_PREFIX: &str = "dfs_requests_total{service=\"namespace\",method=\"";
+/// The same for reads from storage nodes.
+const CHUNK_READS_PREFIX: &str = "dfs_requests_total{service=\"chunks\",method=\"read_chunk\"";
 /// The wait before counters are read, so that requests in the background have finished.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 const WORKLOAD_TIME_MAX: Duration = Duration::from_secs(300);
@@ -61,6 +63,8 @@ pub struct Cost {
     requests: BTreeMap<String, u64>,
     pub entries: u64,
     pub recalls: u64,
+    /// The reads that storage nodes began to serve.
+    pub chunk_reads: u64,
     /// The bytes that the user's machine received from all nodes.
     pub bytes: u64,
     /// The packets that all machines sent.
@@ -84,7 +88,7 @@ impl Cost {
 
 impl fmt::Display for Cost {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Cost { workload, requests, entries, recalls, bytes, packets, time_ms } = self;
+        let Cost { workload, requests, entries, recalls, bytes, packets, time_ms, .. } = self;
         let calls = self.calls();
         write!(
             formatter,
@@ -134,6 +138,7 @@ impl<'c> Meter<'c> {
             requests: growth.filter(|(_, count)| *count > 0).collect(),
             entries: after.entries - before.entries,
             recalls: after.recalls.saturating_sub(before.recalls),
+            chunk_reads: after.chunk_reads.saturating_sub(before.chunk_reads),
             bytes: after.bytes - before.bytes,
             packets: after.packets - before.packets,
             time_ms,
@@ -186,6 +191,13 @@ impl<'c> Meter<'c> {
                 } else if series.starts_with("dfs_lease_recalls_total") {
                     totals.recalls += value.parse::<u64>()?;
                 }
+            }
+        }
+        for node in self.cluster.cluster.storage.iter().filter(|node| node.runs()) {
+            let metrics = node.metrics().await;
+            let lines = metrics.lines().filter(|line| line.starts_with(CHUNK_READS_PREFIX));
+            for (_, value) in lines.filter_map(|line| line.rsplit_once(' ')) {
+                totals.chunk_reads += value.parse::<u64>()?;
             }
         }
         for node in self.cluster.cluster.members() {

@@ -4,7 +4,7 @@ use super::meter::Budget;
 use super::{BudgetTest, MAIN_THREAD, default_settings, ensure};
 use crate::check::verdict::Verdict;
 use crate::workload::mount::{Access, Kernel};
-use futures_util::future::{FutureExt, TryFutureExt, try_join_all};
+use futures_util::future::{FutureExt, TryFutureExt, select_all, try_join_all};
 use std::cell::Cell;
 
 const PATH: &str = "/image";
@@ -83,6 +83,13 @@ impl BudgetTest<'_> {
         let at_once = try_join_all(queue(QUEUE).map(read)).map_ok(drop);
         let cost = self.meter.measure("queued reads", at_once.boxed_local()).await?;
         self.meter.expect_at_most(&cost, cost.time_ms, serial.time_ms / 3, "ms");
+
+        ensure(file.has_valid_attributes(), || "each read needs a GETATTR".to_owned())?;
+
+        // Cancel the queue when its first read ends. By then, all requests must be under way.
+        let first = select_all(queue(2 * QUEUE).map(|record| read(record).boxed_local()));
+        let cost = self.meter.measure("first read", first.map(|end| end.0).boxed_local()).await?;
+        ensure(cost.chunk_reads >= QUEUE, || format!("only {} reads began", cost.chunk_reads))?;
 
         // The first write commits alone, and the others share the next commit.
         let writes = queue(0).map(|record| async move {

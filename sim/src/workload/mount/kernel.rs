@@ -549,18 +549,23 @@ impl Kernel {
         Ok(bytes.into())
     }
 
+    /// Fetches expired attributes before a read, and drops the pages if the file has changed.
+    async fn refresh_open(&self, file: OpenFile) -> Result<(), Errno> {
+        if !self.caches().inode(file.inode).is_valid() {
+            let cache_version = self.caches().version;
+            let attributes = self.files.attributes_of_open(file.inode, file.opened.handle).await?;
+            self.caches().update(&attributes, attributes.valid, cache_version);
+        }
+        Ok(())
+    }
+
     /// Reads a range, through the page cache unless the handle is direct.
     async fn read(&self, file: OpenFile, range: Range<u64>) -> Result<Bytes, Errno> {
         if file.opened.is_direct {
             return Box::pin(self.read_direct(file, range)).await;
         }
 
-        // Refresh the attributes, which drops the cached pages if the file has changed.
-        if !self.caches().inode(file.inode).is_valid() {
-            let cache_version = self.caches().version;
-            let attributes = self.files.attributes_of_open(file.inode, file.opened.handle).await?;
-            self.caches().update(&attributes, attributes.valid, cache_version);
-        }
+        self.refresh_open(file).await?;
 
         let mut bytes = Vec::new();
         loop {

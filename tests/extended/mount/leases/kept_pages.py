@@ -12,6 +12,7 @@ LAST_PAGE = SIZE - mmap.PAGESIZE
 (SECOND / "f").write_bytes(b"a" * SIZE)
 file = os.open(FIRST / "f", os.O_RDWR)
 mapping = mmap.mmap(file, SIZE, access=mmap.ACCESS_COPY)
+kernel_mtime = os.fstat(file).st_mtime_ns
 
 
 def write_and_read():
@@ -30,8 +31,14 @@ def is_last_page_cached():
 
 write_and_read()
 assert is_last_page_cached()
-kernel_mtime = os.fstat(file).st_mtime_ns
-assert_equal(kernel_mtime, (SECOND / "f").stat().st_mtime_ns)
+
+# So do `stat` and `open`, although programs see the new mtime.
+mtime = (SECOND / "f").stat().st_mtime_ns
+assert mtime != kernel_mtime
+assert_equal(os.fstat(file).st_mtime_ns, mtime)
+assert_equal((FIRST / "f").stat().st_mtime_ns, mtime)
+os.close(os.open(FIRST / "f", os.O_RDONLY))
+assert is_last_page_cached()
 
 # Another machine's change shows even if it restores the mtime that the kernel still has.
 write_and_read()

@@ -141,12 +141,15 @@ impl ThreadFile<'_> {
         Box::pin(self.kernel.read(self.file, range)).await
     }
 
-    /// Reads with `O_DIRECT`. Linux asks for the attributes first.
+    /// Reads with `O_DIRECT`. Linux first asks for the attributes, unless it has valid ones.
     pub async fn read_directly(&self, range: Range<u64>) -> Result<Bytes, Errno> {
-        let files = &self.kernel.files;
-        let handle = self.file.opened.handle;
-        Box::pin(files.attributes_of_open(self.file.inode, handle)).await?;
-        Box::pin(files.read(handle, range.into(), self.file.access.0)).await
+        Box::pin(self.kernel.refresh_open(self.file)).await?;
+        self.read_uncached(range).await
+    }
+
+    /// Returns true if the next read needs no request for the attributes.
+    pub fn has_valid_attributes(&self) -> bool {
+        self.kernel.caches().inode(self.file.inode).is_valid()
     }
 
     pub async fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), Errno> {

@@ -140,6 +140,37 @@ fn queued_direct_writes_are_stored_and_in_order() {
 }
 
 #[test]
+fn a_direct_read_under_a_lease_sees_all_that_was_stored_before_it() {
+    needs!("python3");
+    let first = Mounted::shared();
+    first.run_python(&first.mount_again(&[]), "extended/mount/leases/direct_reads.py");
+}
+
+#[test]
+fn a_deep_queue_of_direct_writes_does_not_block_read_ahead() {
+    needs!("python3");
+    let first = Mounted::shared();
+    first.run_python(&first.mount_again(&[]), "extended/mount/leases/deep_queue.py");
+}
+
+#[test]
+fn sigkill_ends_a_program_whose_queued_reads_wait() {
+    needs!("python3");
+    let first = Mounted::new(Cluster::start(1, 1), &[]);
+    first.run_with(
+        &first.mount_again(&[]),
+        &format!(
+            r#"head -c 1M /dev/urandom >$OTHER/f; sync $OTHER/f
+            trap 'kill -CONT {node}' EXIT; SECONDS=0; status=0
+            PYTHONPATH="$TESTS/src/mount" python3 -B \
+                "$TESTS/extended/mount/leases/killed_queue.py" f {node} || status=$?
+            is 137 echo $status; test $SECONDS -lt 10"#,
+            node = first.cluster.process("storage-1").as_raw_pid()
+        ),
+    );
+}
+
+#[test]
 fn a_frozen_mount_delays_a_writer_briefly_and_then_sees_its_change() {
     needs!();
     let first = Mounted::new(Cluster::start(1, 1), &[]);

@@ -4,8 +4,7 @@
 
 use crate::Environment;
 use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace, IfMissing};
-use dfs_transport::world::Network;
-use dfs_transport::world::{HttpsClient, HttpsExchange, HttpsRequest};
+use dfs_transport::world::{HttpsClient, HttpsExchange, HttpsRequest, Network, TaskThread};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use rustix::io::Errno;
@@ -192,6 +191,15 @@ impl DiskFile for Faulty<dyn DiskFile> {
 impl Network for Faulty<dyn Network> {
     fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         Ok(self.switch.wrap(self.real.bind(address)?))
+    }
+
+    fn bind_shared(
+        &self,
+        address: SocketAddr,
+        threads: &[TaskThread],
+    ) -> io::Result<Vec<Arc<dyn AsyncUdpSocket>>> {
+        let sockets = self.real.bind_shared(address, threads)?;
+        Ok(sockets.into_iter().map(|socket| self.switch.wrap(socket) as _).collect())
     }
 
     fn route_mtu(&self, address: SocketAddr) -> Option<usize> {

@@ -11,6 +11,7 @@ use dfs_supervision::slot::ActorSlot;
 use dfs_supervision::supervisor::{
     Child, GaveUp, Intensity, Strategy, Supervisor, Tree, TreeStatus,
 };
+use dfs_transport::endpoint::THREADS_DEFAULT_MAX;
 use dfs_transport::identity::{Identity, IdentityError};
 use dfs_transport::world::World;
 use server_actor::{ServerActor, ServerArguments};
@@ -19,9 +20,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
-
-/// The cap on the default number of threads. Each thread has its own connections to all nodes.
-const THREADS_DEFAULT_MAX: usize = 4;
 
 /// Why a gateway cannot start.
 #[derive(Debug, thiserror::Error)]

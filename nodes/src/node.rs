@@ -19,6 +19,7 @@ use dfs_actors::storage::storage_node::{
 use dfs_core::format::build::Build;
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::token::TokenSecret;
+use dfs_core::placement::class::DiskClass;
 use dfs_core::placement::location::Location;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::types::id::{BootId, ClusterId, NodeId, Role};
@@ -33,7 +34,7 @@ use dfs_engine::raft::{self, InitialiseError, OpenRaft, RaftEngine, RaftOpenErro
 use dfs_engine::report_outbox::ReportOutbox;
 use dfs_supervision::supervisor::{GaveUp, Supervisor, TreeStatus};
 use dfs_transport::address::HostAddress;
-use dfs_transport::endpoint::{BindError, Endpoint, EndpointSettings};
+use dfs_transport::endpoint::{BindError, Endpoint, EndpointSettings, THREADS_DEFAULT_MAX};
 use dfs_transport::renewal::Renewer;
 use dfs_transport::world::{Killed, OwnedTask, World};
 use futures_util::future::BoxFuture;
@@ -150,10 +151,12 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
     let level = Arc::new(level.await??);
 
     let NodeSettings { listen, max_udp_payload, large_packets, .. } = settings;
+    let threads = settings.threads.unwrap_or_else(|| default_threads(&world, &settings, &*disk));
     let endpoint_settings = EndpointSettings {
         listen,
         max_udp_payload,
         large_packets,
+        threads,
         build,
         ..EndpointSettings::default()
     };
@@ -231,8 +234,18 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
     let directory_check =
         scope.spawn_permanent(TaskName::DirectoryCheck, until_file_is_lost(parts.clone()));
 
-    tracing::info!(listen = %bound_address, advertise = %address, "ready");
+    tracing::info!(listen = %bound_address, advertise = %address, threads, "ready");
     Ok(Node { parts, supervisor, raft_members, directory_check, lock })
+}
+
+/// Returns how many threads serve a node's connections, unless its settings say so.
+///
+/// One thread keeps up with an HDD. On a small machine, more would only compete for the cores.
+fn default_threads(world: &World, settings: &NodeSettings, disk: &dyn Disk) -> usize {
+    let RoleSettings::Storage { disk_class, .. } = settings.role else { return 1 };
+    let has_use_for_more = world.scope.cores() >= THREADS_DEFAULT_MAX
+        && disk_class.unwrap_or_else(|| disk.class()) == DiskClass::Ssd;
+    if has_use_for_more { THREADS_DEFAULT_MAX } else { 1 }
 }
 
 /// Returns true if the data directory has no files of a node with this role.

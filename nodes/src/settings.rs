@@ -62,6 +62,9 @@ const UDP_PAYLOAD_BYTES: RangeInclusive<u16> = 1200..=65_000;
 /// The default for the maximum UDP payload size, in bytes.
 pub const UDP_PAYLOAD_BYTES_DEFAULT: u16 = 16_000;
 
+/// The valid numbers of threads that serve connections or transfer chunks.
+const THREADS: RangeInclusive<usize> = 1..=64;
+
 /// The minimum size of the cache of a key-value store.
 const CACHE_MIN: ByteCount = ByteCount(1024 * 1024);
 /// The default of the setting `cache_bytes`: the size follows the machine's memory.
@@ -142,7 +145,8 @@ pub const SETTINGS: &[Setting] = &[
                 set, other host names are refused" },
     Setting { key: "region", roles: GATEWAYS, default: "us-east-1", bounds: "up to 63 lower-case letters, digits and hyphens",
         about: "region that the gateway reports; signatures may use any region" },
-    Setting { key: "threads", roles: GATEWAYS, default: "the number of cores, at most 4", bounds: "1 to 64",
+    Setting { key: "threads", roles: &[Role::Storage, Role::Gateway], bounds: "1 to 64",
+        default: "the number of cores, at most 4; 1 for a storage node with an HDD or fewer than 4 cores",
         about: "threads that serve connections" },
     Setting { key: "memory_bytes", roles: GATEWAYS, default: "512MiB", bounds: "size from 32MiB to 1TiB",
         about: "memory for fast transfers, half for each direction; one user gets half of each" },
@@ -264,6 +268,8 @@ pub struct NodeSettings {
     pub max_udp_payload: u16,
     /// True if a storage node sends and accepts chunks in large packets.
     pub large_packets: bool,
+    /// The number of a storage node's threads that serve connections, or `None` to suit the machine.
+    pub threads: Option<usize>,
     /// Where Prometheus can read the node's metrics.
     pub metrics_listen: MetricsListen,
     /// Which events are logged, such as `info`.
@@ -317,6 +323,7 @@ impl NodeSettings {
             cache: layers.optional("cache_bytes", parse_cache_size)?,
             max_udp_payload: layers.max_udp_payload()?,
             large_packets: role == Role::Storage && layers.large_packets()?,
+            threads: layers.threads()?,
             metrics_listen: layers.metrics_listen()?,
             log_level: layers.log_level()?,
             log_format: layers.log_format()?,
@@ -407,6 +414,10 @@ impl Layers {
 
     fn large_packets(&self) -> Result<bool, SettingsError> {
         Ok(self.optional("large_packets", Value::parse)?.unwrap_or(true))
+    }
+
+    fn threads(&self) -> Result<Option<usize>, SettingsError> {
+        self.optional("threads", |value| value.parse().filter(|threads| THREADS.contains(threads)))
     }
 
     fn metrics_listen(&self) -> Result<MetricsListen, SettingsError> {

@@ -25,7 +25,7 @@ use dfs_actors::runtime::metrics_endpoint::{
 };
 use dfs_actors::runtime::renewal_actor::{RenewalActor, RenewalArguments};
 use dfs_actors::storage::backup_actor::{self, BackupActor, BackupArguments};
-use dfs_actors::storage::chunk_store_actor::{self, ChunkStoreActor, ChunkStoreMessage};
+use dfs_actors::storage::chunk_store_actor::{self, ChunkStoreActor, TransferServer};
 use dfs_actors::storage::heartbeat::{HeartbeatActor, HeartbeatArguments};
 use dfs_actors::storage::replicator::ReplicatorActor;
 use dfs_actors::storage::scrub_actor::{ScrubActor, ScrubArguments};
@@ -171,7 +171,7 @@ fn scan_store(shared: &MetadataParts) -> ScanStore {
 /// Returns a storage node's actors in start order. Each can restart without the others.
 ///
 /// 1. `ReplicatorActor`: creates the replicas that are still missing after a transfer;
-/// 2. `ChunkStoreActor`: admits or refuses transfers;
+/// 2. `ChunkStoreActor`: watches the disk; transfers start only while it runs;
 /// 3. `BackupActor`: keeps backups of the metadata, if the leader has chosen this node for it;
 /// 4. `ScrubActor`: checks the stored chunks;
 /// 5. `HeartbeatActor`: registers the node with the metadata leader, which then assigns work;
@@ -183,14 +183,14 @@ fn storage_actors(
     heartbeat: &HeartbeatArguments,
     backups: &BackupArguments,
 ) -> Vec<Child> {
-    let store_slot = ActorSlot::<ChunkStoreMessage>::new();
+    let store_slot = ActorSlot::new();
     let node = &heartbeat.node;
-    let meter = parts.meter.clone();
     let routes = {
+        let server = TransferServer::new(node.clone(), &parts.meter);
         let store = store_slot.clone();
         let backups = backups.handle.slot.clone();
         move || {
-            let mut routes = chunk_store_actor::routes(&store);
+            let mut routes = chunk_store_actor::routes(&store, &server);
             routes.push(backup_actor::route(&backups));
             routes
         }
@@ -200,8 +200,8 @@ fn storage_actors(
         child("ReplicatorActor", &node.replicator.slot, node, |node, scope| {
             (ReplicatorActor, node.with_scope(scope))
         }),
-        child("ChunkStoreActor", &store_slot, node, move |node, scope| {
-            (ChunkStoreActor(meter.clone()), node.with_scope(scope))
+        child("ChunkStoreActor", &store_slot, node, |node, scope| {
+            (ChunkStoreActor, node.with_scope(scope))
         }),
         child("BackupActor", &backups.handle.slot, backups, |shared, scope| {
             (BackupActor, BackupArguments { scope, ..shared })

@@ -248,6 +248,13 @@ impl Cluster {
         }
     }
 
+    /// Lets `choose` decide for each storage node how many threads its next start uses.
+    pub fn choose_threads(&mut self, mut choose: impl FnMut() -> usize) {
+        for member in &mut self.storage {
+            member.settings.threads = Some(choose());
+        }
+    }
+
     /// Returns all nodes on a node's host, including the node itself.
     pub fn neighbours(&self, node: NodeName) -> Result<Vec<NodeName>, AnyError> {
         let host = self.member(node)?.host();
@@ -468,6 +475,7 @@ fn settings(role: RoleSettings, node: NodeId, listen: SocketAddr) -> NodeSetting
         cache: CACHE_DEFAULT,
         max_udp_payload: UDP_PAYLOAD_BYTES_DEFAULT,
         large_packets: true,
+        threads: None,
         metrics_listen: MetricsListen::Off,
         log_level: LogFilter::default(),
         log_format: LogFormat::default(),

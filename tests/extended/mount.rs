@@ -34,5 +34,6 @@ mod sharing;
 mod snapshots;
 mod startup;
 mod substitutes;
+mod threads;
 mod times;
 mod write_back;

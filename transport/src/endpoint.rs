@@ -1,4 +1,4 @@
-//! An endpoint: one UDP socket with one certificate, for outgoing and incoming requests.
+//! An endpoint: one UDP port with one certificate, for outgoing and incoming requests.
 //!
 //! [`Endpoint::peers`] sends requests. Incoming requests go to the [`Dispatch`] that was passed to
 //! [`Endpoint::serve`].
@@ -14,9 +14,11 @@ mod inbound;
 mod pieces;
 mod server;
 mod socket;
+mod threads;
 
 pub use counters::Rejection;
 pub use inbound::{Dispatch, HolderEnvelope, InboundRequest, PeerPublicKey};
+pub use threads::THREADS_DEFAULT_MAX;
 
 pub(crate) use congestion::{LargePackets, close_connection, suits_large_packets};
 pub(crate) use pieces::DatagramSize;
@@ -30,7 +32,7 @@ use crate::lock::Mutex;
 use crate::peers::{ConnectionClass, Peers};
 use crate::renewal;
 use crate::validator::PeerValidator;
-use crate::world::{OwnedTask, QuicRuntime, World};
+use crate::world::{OwnedTask, QuicRuntime, TaskThread, World};
 use batching::BatchingSocket;
 use config::QuicConfigs;
 use counters::RejectionCounters;
@@ -42,7 +44,9 @@ use dfs_core::types::task::TaskName;
 use dfs_core::types::time::WallTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::membership::CertifiedSignature;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt, join_all, select_all};
+use quinn::AsyncUdpSocket;
+use server::ServerLimits;
 use socket::PacketSocket;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -51,7 +55,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::watch;
+use threads::{EndpointThread, ThreadSocket};
+use tokio::sync::{Semaphore, watch};
 
 /// How long [`Endpoint::close`] waits on a node.
 ///
@@ -78,6 +83,8 @@ pub struct EndpointSettings {
     /// A large packet is cut into several datagrams. This needs a `max_udp_payload` of at least
     /// 16,000.
     pub large_packets: bool,
+    /// The number of threads that serve incoming connections, including the current one.
+    pub threads: usize,
     /// The maximum number of incoming connections.
     pub connections_max: usize,
     /// The maximum number of incoming connections from clients.
@@ -99,6 +106,7 @@ impl Default for EndpointSettings {
             cluster: None,
             max_udp_payload: pieces::PACKET_BYTES_MAX,
             large_packets: true,
+            threads: 1,
             connections_max: 16_384,
             client_connections_max: 3072,
             handshakes_max: 256,
@@ -134,19 +142,25 @@ pub enum BindError {
     Authority,
 }
 
-/// The data that an [`Endpoint`] shares with its [`Peers`] and with the tasks for incoming
-/// connections.
+/// One socket of an [`Endpoint`], as its [`Peers`] and the tasks for incoming connections see it.
 pub(crate) struct Shared {
     pub(crate) quinn: quinn::Endpoint,
     pub(crate) world: World,
     pub(crate) identity: Identity,
     pub(crate) validator: Arc<PeerValidator>,
-    /// The tasks that close connections with expired certificates and reload the local certificate.
-    _tasks: Vec<OwnedTask<()>>,
     settings: EndpointSettings,
     pub(crate) configs: QuicConfigs,
-    rejections: RejectionCounters,
     pub(crate) socket: Arc<PacketSocket>,
+    state: Arc<EndpointState>,
+}
+
+/// What all sockets of an [`Endpoint`] have in common.
+struct EndpointState {
+    /// The tasks that close connections with expired certificates and reload the local certificate.
+    _tasks: Vec<OwnedTask<()>>,
+    rejections: RejectionCounters,
+    /// One permit for each byte by which the windows of connections may still grow.
+    window_growth: Arc<Semaphore>,
     /// The number of open incoming connections, by the role of the peer.
     connections: [Gauge; Role::ALL.len()],
     /// The template of the hello that this endpoint sends on each new connection.
@@ -157,6 +171,97 @@ pub(crate) struct Shared {
     newer_storage: Mutex<BTreeSet<NodeId>>,
     /// The last known members of the metadata cluster.
     members: Mutex<Vec<NodeAddress>>,
+}
+
+impl EndpointState {
+    /// Creates the state of a new endpoint, which takes ownership of the background `tasks`.
+    fn new(identity: &Identity, settings: &EndpointSettings, tasks: Vec<OwnedTask<()>>) -> Self {
+        let features = if settings.uses_large_packets() { hello::LARGE_PACKETS } else { 0 };
+        let hello = Hello { build: settings.build, features, ..Hello::new(identity.peer()) };
+
+        EndpointState {
+            _tasks: tasks,
+            rejections: RejectionCounters::default(),
+            window_growth: Arc::new(Semaphore::new(config::ALL_GROWTH_BYTES_MAX)),
+            connections: Default::default(),
+            hello: Mutex::new(hello),
+            outdated: watch::Sender::new(false),
+            newer_storage: Mutex::default(),
+            members: Mutex::default(),
+        }
+    }
+}
+
+/// Runs QUIC on the sockets of one endpoint.
+struct SocketOpener<'a> {
+    identity: &'a Identity,
+    validator: &'a Arc<PeerValidator>,
+    settings: &'a EndpointSettings,
+    state: Arc<EndpointState>,
+}
+
+impl SocketOpener<'_> {
+    /// Creates the endpoint. `sockets` are at its port, and the first has the current thread.
+    fn open_all(&self, world: &World, sockets: Vec<ThreadSocket>) -> Result<Endpoint, BindError> {
+        let mut listeners = Vec::new();
+        for (thread, socket) in &sockets {
+            listeners.push(self.open(&world.with_scope(thread.scope().clone()), socket.clone())?);
+        }
+        let shared = listeners[0].clone();
+        let peers = Peers::new(listeners.clone());
+
+        let is_single = listeners.len() == 1;
+        let mut threads = Vec::new();
+        for (listener, (thread, _)) in listeners.into_iter().zip(sockets) {
+            let sender = if is_single {
+                peers.clone()
+            } else {
+                let Shared { world, socket, .. } = &*listener;
+                let bind = |_: &_| threads::bind_beside(world, socket.address, threads.len());
+                Peers::new(vec![self.open(world, thread.enter(bind)?)?])
+            };
+            threads.push(EndpointThread { listener, sender, _thread: thread });
+        }
+
+        let watchdog = (!is_single).then(|| {
+            let scopes = threads.iter().map(|thread| thread.sender.scope().clone()).collect();
+            let check = threads::until_one_hangs(world.scope.clone(), scopes);
+            Arc::new(world.scope.spawn_permanent(TaskName::Watchdog, check))
+        });
+        Ok(Endpoint { shared, peers, _watchdog: watchdog, threads: threads.into() })
+    }
+
+    fn open(
+        &self,
+        world: &World,
+        socket: Arc<dyn AsyncUdpSocket>,
+    ) -> Result<Arc<Shared>, BindError> {
+        let SocketOpener { identity, validator, settings, ref state } = *self;
+        let configs = QuicConfigs::new(world, identity, settings, state.window_growth.clone())?;
+
+        let socket_error = |source| BindError::Socket { address: settings.listen, source };
+        let socket = BatchingSocket::new(socket, world.scope.clone());
+        let socket = Arc::new(PacketSocket::new(Arc::new(socket), settings).map_err(socket_error)?);
+
+        let config = configs.endpoint.clone();
+        let runtime = QuicRuntime::new(&world.scope);
+        // Pass no server configuration, so that quinn accepts no connections until `serve` sets
+        // one.
+        let quinn =
+            quinn::Endpoint::new_with_abstract_socket(config, None, socket.clone(), runtime)
+                .map_err(socket_error)?;
+
+        Ok(Arc::new(Shared {
+            quinn,
+            world: world.clone(),
+            identity: identity.clone(),
+            validator: validator.clone(),
+            settings: settings.clone(),
+            configs,
+            socket,
+            state: state.clone(),
+        }))
+    }
 }
 
 impl Shared {
@@ -176,7 +281,7 @@ impl Shared {
 
         // Track the storage nodes that report a newer metadata history than ours.
         if let (Role::Storage, Some(node)) = (peer.role, peer.node()) {
-            let mut newer_nodes = self.newer_storage.lock();
+            let mut newer_nodes = self.state.newer_storage.lock();
             if verdict == Err(Refusal::Outdated) {
                 newer_nodes.insert(node);
             } else {
@@ -188,7 +293,7 @@ impl Shared {
             (Err(Refusal::Outdated), ..) => self.set_outdated(peer),
             // Adopt the history of a recovered cluster, but only from a metadata node.
             (Ok(()), Some(new), Some(old)) if peer.role == Role::Metadata && new.replaces(&old) => {
-                self.hello.lock().cluster = Some(new);
+                self.state.hello.lock().cluster = Some(new);
             }
             _ => {}
         }
@@ -209,14 +314,14 @@ impl Shared {
     /// Ignores the claim unless `peer` is a metadata node too.
     pub(crate) fn set_outdated(&self, peer: &PeerIdentity) {
         if peer.role == Role::Metadata && self.identity.peer().role == Role::Metadata {
-            self.outdated.send_replace(true);
+            self.state.outdated.send_replace(true);
         }
     }
 
     /// Returns the hello, which is the first message that this endpoint sends on a connection of
     /// this class.
     pub(crate) fn hello(&self, class: ConnectionClass) -> Hello {
-        Hello { class, ..self.hello.lock().clone() }
+        Hello { class, ..self.state.hello.lock().clone() }
     }
 }
 
@@ -226,12 +331,16 @@ impl fmt::Debug for Shared {
     }
 }
 
-/// A UDP socket that sends requests to other nodes and receives requests from peers. Clones share
-/// the socket.
+/// A UDP port that sends requests to other nodes and receives requests from peers. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
+    /// The main thread's socket.
     pub(crate) shared: Arc<Shared>,
     peers: Peers,
+    /// Present if there are several threads.
+    _watchdog: Option<Arc<OwnedTask<()>>>,
+    /// The threads end with the last clone, so none of their tasks may keep one.
+    threads: Arc<[EndpointThread]>,
 }
 
 impl Endpoint {
@@ -260,80 +369,35 @@ impl Endpoint {
             tasks.push(renewal::spawn_reload(world.clone(), identity.clone(), store));
         }
 
-        Endpoint::open(world, identity, settings, validator, tasks)
+        let address = settings.listen;
+        let sockets = threads::bind_shared(world, address, settings.threads)
+            .map_err(|source| BindError::Socket { address, source })?;
+
+        let state = Arc::new(EndpointState::new(&identity, &settings, tasks));
+        SocketOpener { identity: &identity, validator: &validator, settings: &settings, state }
+            .open_all(world, sockets)
     }
 
     /// Opens another socket with the same certificate, cluster and revocation list.
     ///
     /// Its tasks run in `world`'s scope on the current runtime. It must not outlive this endpoint,
-    /// which keeps the certificate up to date.
+    /// which keeps the certificate up to date. Number the siblings from 1, so that they reach
+    /// different threads of a node.
     ///
     /// # Errors
     /// The same as those of [`Endpoint::bind`].
-    pub fn sibling(&self, world: &World) -> Result<Endpoint, BindError> {
-        let Shared { identity, settings, validator, .. } = &*self.shared;
-        let mut settings = settings.clone();
-        // Port 0 selects any free port.
-        settings.listen.set_port(0);
+    pub fn sibling(&self, world: &World, number: usize) -> Result<Endpoint, BindError> {
+        let Shared { identity, settings, validator, socket, .. } = &*self.shared;
+        let socket = threads::bind_beside(world, socket.address, number)?;
 
         let no_tasks = Vec::new();
-        let sibling =
-            Endpoint::open(world, identity.clone(), settings, validator.clone(), no_tasks)?;
+        let state = Arc::new(EndpointState::new(identity, settings, no_tasks));
+        let sibling = SocketOpener { identity, validator, settings, state }
+            .open_all(world, vec![(TaskThread::current(&world.scope), socket)])?;
         if let Some(cluster) = self.cluster() {
             sibling.set_cluster(cluster);
         }
         Ok(sibling)
-    }
-
-    /// Binds the socket and creates the endpoint, which takes ownership of the background `tasks`.
-    fn open(
-        world: &World,
-        identity: Identity,
-        settings: EndpointSettings,
-        validator: Arc<PeerValidator>,
-        tasks: Vec<OwnedTask<()>>,
-    ) -> Result<Endpoint, BindError> {
-        let configs = QuicConfigs::new(world, &identity, &settings)?;
-
-        let socket_error = |source| BindError::Socket { address: settings.listen, source };
-        let socket = BatchingSocket::new(
-            world.network.bind(settings.listen).map_err(socket_error)?,
-            world.scope.clone(),
-        );
-        let socket =
-            Arc::new(PacketSocket::new(Arc::new(socket), &settings).map_err(socket_error)?);
-
-        let config = configs.endpoint.clone();
-        let runtime = QuicRuntime::new(&world.scope);
-        // Pass no server configuration, so that quinn accepts no connections until `serve` sets
-        // one.
-        let quinn =
-            quinn::Endpoint::new_with_abstract_socket(config, None, socket.clone(), runtime)
-                .map_err(socket_error)?;
-
-        let features = if settings.uses_large_packets() { hello::LARGE_PACKETS } else { 0 };
-        let shared = Arc::new(Shared {
-            quinn,
-            world: world.clone(),
-            hello: Mutex::new(Hello {
-                build: settings.build,
-                features,
-                ..Hello::new(identity.peer())
-            }),
-            identity,
-            validator,
-            _tasks: tasks,
-            settings,
-            configs,
-            rejections: RejectionCounters::default(),
-            socket,
-            connections: Default::default(),
-            outdated: watch::Sender::new(false),
-            newer_storage: Mutex::default(),
-            members: Mutex::default(),
-        });
-
-        Ok(Endpoint { peers: Peers::new(shared.clone()), shared })
     }
 
     /// Opens a second endpoint whose connections may only be used to renew the certificate.
@@ -344,9 +408,9 @@ impl Endpoint {
         let endpoint = Endpoint::bind(
             world,
             identity.clone(),
-            EndpointSettings { listen, ..settings.clone() },
+            EndpointSettings { listen, threads: 1, ..settings.clone() },
         )?;
-        endpoint.shared.hello.lock().only_renews = true;
+        endpoint.shared.state.hello.lock().only_renews = true;
         Ok(endpoint)
     }
 
@@ -359,7 +423,7 @@ impl Endpoint {
     /// Returns the last known members of the metadata cluster.
     #[must_use]
     pub fn members(&self) -> Vec<NodeAddress> {
-        self.shared.members.lock().clone()
+        self.shared.state.members.lock().clone()
     }
 
     /// Records the first [`MEMBERS_KNOWN_MAX`] members of the metadata cluster, unless it has none.
@@ -368,7 +432,8 @@ impl Endpoint {
     /// in the configuration are removed.
     pub fn set_members(&self, members: &[NodeAddress]) {
         if !members.is_empty() {
-            *self.shared.members.lock() = members.iter().copied().take(MEMBERS_KNOWN_MAX).collect();
+            *self.shared.state.members.lock() =
+                members.iter().copied().take(MEMBERS_KNOWN_MAX).collect();
         }
     }
 
@@ -438,20 +503,20 @@ impl Endpoint {
     ///
     /// From now on, new connections with peers of other clusters are refused.
     pub fn set_cluster(&self, cluster: ClusterIdentity) {
-        self.shared.hello.lock().cluster = Some(cluster);
+        self.shared.state.hello.lock().cluster = Some(cluster);
     }
 
     /// Returns the cluster that this endpoint belongs to, or `None` if the cluster is not known
     /// yet.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterIdentity> {
-        self.shared.hello.lock().cluster
+        self.shared.state.hello.lock().cluster
     }
 
     /// Waits until this metadata node learns that it missed a recovery of the metadata.
     pub async fn outdated(&self) {
         // The wait cannot fail, because the endpoint owns the channel's sender.
-        let _ = self.shared.outdated.subscribe().wait_for(|outdated| *outdated).await;
+        let _ = self.shared.state.outdated.subscribe().wait_for(|outdated| *outdated).await;
     }
 
     /// Returns the storage nodes that report a metadata recovery which this node has missed.
@@ -459,20 +524,20 @@ impl Endpoint {
     /// Those storage nodes refuse to work with this metadata node. Their claim is not verified.
     #[must_use]
     pub fn newer_storage_nodes(&self) -> BTreeSet<NodeId> {
-        self.shared.newer_storage.lock().clone()
+        self.shared.state.newer_storage.lock().clone()
     }
 
     /// Returns this storage node's incarnation, or `None` before it has registered.
     #[must_use]
     pub fn incarnation(&self) -> Option<Incarnation> {
-        self.shared.hello.lock().incarnation
+        self.shared.state.hello.lock().incarnation
     }
 
     /// Sets this storage node's incarnation: the number of its registration with the leader.
     ///
     /// Peers receive it on new connections.
     pub fn set_incarnation(&self, incarnation: Incarnation) {
-        self.shared.hello.lock().incarnation = Some(incarnation);
+        self.shared.state.hello.lock().incarnation = Some(incarnation);
     }
 
     /// Returns the clock, the randomness and the tasks of this endpoint's process.
@@ -492,42 +557,55 @@ impl Endpoint {
     /// The returned future completes when the endpoint is closed. Dropping it leaves existing
     /// connections open.
     pub fn serve(&self, dispatch: Arc<dyn Dispatch>) -> BoxFuture<'static, ()> {
-        self.shared.quinn.set_server_config(Some(self.shared.configs.server.clone()));
-        Box::pin(server::serve(self.shared.clone(), dispatch))
+        let limits = Arc::new(ServerLimits::new(&self.shared.settings));
+        let accept = |EndpointThread { listener, sender, .. }: &EndpointThread| {
+            listener.quinn.set_server_config(Some(listener.configs.server.clone()));
+            server::serve(listener.clone(), limits.clone(), dispatch.clone(), sender.clone())
+                .boxed()
+        };
+        select_all(self.threads.iter().map(accept)).map(drop).boxed()
     }
 
     /// Returns how many connections or requests were rejected for this reason since the endpoint
     /// was created.
     #[must_use]
     pub fn rejected(&self, rejection: Rejection) -> u64 {
-        self.shared.rejections.count(rejection)
+        self.shared.state.rejections.count(rejection)
     }
 
-    /// Returns the number of UDP payload bytes sent and received by the socket, including QUIC
-    /// headers.
+    /// Returns the number of UDP payload bytes sent and received, including QUIC headers.
     #[must_use]
-    pub fn traffic(&self) -> &Traffic {
-        &self.shared.socket.traffic
+    pub fn traffic(&self) -> Traffic {
+        self.sockets().map(|shared| &shared.socket.traffic).sum()
     }
 
     /// Returns the part of [`Endpoint::traffic`] that large packets have carried.
     #[must_use]
-    pub fn large_packet_traffic(&self) -> &Traffic {
-        &self.shared.socket.large_traffic
+    pub fn large_packet_traffic(&self) -> Traffic {
+        self.sockets().map(|shared| &shared.socket.large_traffic).sum()
+    }
+
+    fn sockets(&self) -> impl Iterator<Item = &Arc<Shared>> {
+        // A single thread sends through its listener.
+        let threads = self.threads.iter();
+        let senders = threads.clone().filter(|_| self.threads.len() > 1);
+        threads.map(|thread| &thread.listener).chain(senders.map(|thread| thread.sender.socket()))
     }
 
     /// Returns the number of open incoming connections from peers with this role.
     #[must_use]
     pub fn connections(&self, role: Role) -> usize {
-        self.shared.connections[role as usize].value()
+        self.shared.state.connections[role as usize].value()
     }
 
     /// Closes all connections and accepts no new ones. Notifies the peers, which takes up to
     /// 100 ms.
     pub async fn close(&self) {
-        self.shared.quinn.set_server_config(None);
-        self.shared.configs.is_closed.store(true, Ordering::Relaxed);
-        self.shared.quinn.close(quinn::VarInt::from_u32(0), b"");
+        for shared in self.sockets() {
+            shared.quinn.set_server_config(None);
+            shared.configs.is_closed.store(true, Ordering::Relaxed);
+            shared.quinn.close(quinn::VarInt::from_u32(0), b"");
+        }
 
         let wait = if self.shared.identity.peer().role.is_client() {
             CLIENT_CLOSE_WAIT
@@ -535,7 +613,8 @@ impl Endpoint {
             CLOSE_WAIT
         };
         // Give the close frames time to leave. A peer that misses them times out instead.
-        let _ = tokio::time::timeout(wait, self.shared.quinn.wait_idle()).await;
+        let waits: Vec<_> = self.sockets().map(|shared| shared.quinn.wait_idle()).collect();
+        let _ = tokio::time::timeout(wait, join_all(waits)).await;
     }
 }
 

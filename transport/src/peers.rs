@@ -23,6 +23,7 @@ use crate::endpoint::Shared;
 use crate::exchange::{BiStream, CallError, Exchange, TransferLimits, WaitLimits};
 use crate::frame;
 use crate::lock::Mutex;
+use crate::world::Scope;
 use dfs_core::format::build::Build;
 use dfs_core::types::id::{KeyId, NodeId, Role};
 use dfs_core::wire::Request;
@@ -90,6 +91,8 @@ impl fmt::Display for Destination {
 
 #[derive(Debug, Default)]
 struct Slots {
+    /// The sockets that share the local port. See [`Peers::socket_for`].
+    sockets: Vec<Arc<Shared>>,
     map: Mutex<BTreeMap<(Destination, ConnectionClass), Arc<ConnectionSlot>>>,
     /// A counter that increases whenever a connection is used, for least-recently-used eviction.
     uses: AtomicU64,
@@ -103,8 +106,25 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub(crate) fn new(shared: Arc<Shared>) -> Peers {
-        Peers { shared, slots: Arc::default() }
+    /// Creates a pool for the `sockets` of one port. The first is on the callers' thread.
+    pub(crate) fn new(sockets: Vec<Arc<Shared>>) -> Peers {
+        Peers { shared: sockets[0].clone(), slots: Arc::new(Slots { sockets, ..Slots::default() }) }
+    }
+
+    pub(crate) fn socket(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    /// Returns the socket at which the packets of `peer` arrive.
+    fn socket_for(&self, peer: &Destination) -> &Arc<Shared> {
+        let sockets = &self.slots.sockets;
+        &sockets[usize::from(peer.address.port()) % sockets.len()]
+    }
+
+    /// Returns the scope of the thread on which requests through this handle are cheapest.
+    #[must_use]
+    pub fn scope(&self) -> &Scope {
+        &self.shared.world.scope
     }
 
     /// Returns the build of this program, as its peers see it.
@@ -254,7 +274,8 @@ impl Peers {
     /// Returns `None` if the peer cannot be reached within `timeout`.
     pub async fn public_key_of(&self, to: &Destination, timeout: Duration) -> Option<KeyId> {
         let slot = self.slot(to, ConnectionClass::Control);
-        let attempt = self.shared.world.scope.timeout(timeout, slot.connection(&self.shared));
+        let attempt =
+            self.shared.world.scope.timeout(timeout, slot.connection(self.socket_for(to)));
         let connection = attempt.await.ok()?.ok()?;
         identify(&self.shared, &connection).ok().map(|certificate| certificate.key)
     }
@@ -264,7 +285,10 @@ impl Peers {
     /// Otherwise starts to connect in the background, unless the last attempt has just failed.
     #[must_use]
     pub fn is_connected(&self, to: &Destination, class: ConnectionClass) -> bool {
-        matches!(self.slot(to, class).connect_if_needed(&self.shared), ConnectionStatus::Open(_))
+        matches!(
+            self.slot(to, class).connect_if_needed(self.socket_for(to)),
+            ConnectionStatus::Open(_)
+        )
     }
 
     /// Returns the round-trip time of the bulk connection to a peer, if one is open.
@@ -324,7 +348,7 @@ impl Peers {
         // The first attempt may find that an existing connection was lost. The second attempt then
         // opens a new connection.
         for _ in 0..2 {
-            let mut attempt = pin!(slot.connection(&self.shared));
+            let mut attempt = pin!(slot.connection(self.socket_for(to)));
             let mut outcome = scope.timeout(time_left(stopwatch.elapsed()), &mut attempt).await;
             if outcome.is_err() && silence.is_some() {
                 // Extend the wait for the two round trips of connecting. The local link may be
@@ -366,7 +390,7 @@ impl Peers {
         to: &Destination,
         class: ConnectionClass,
     ) -> Result<quinn::Connection, UnreachableReason> {
-        Ok(self.slot(to, class).connection(&self.shared).await?.quic().clone())
+        Ok(self.slot(to, class).connection(self.socket_for(to)).await?.quic().clone())
     }
 
     /// Returns the connection pool's entry for a destination and class, creating it if needed.

@@ -73,6 +73,21 @@ pub trait Network: Send + Sync + 'static {
     /// Fails if the address is in use or does not belong to this machine.
     fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>>;
 
+    /// Opens one UDP socket for each of `threads`, all at `address`.
+    ///
+    /// A datagram from port `p` arrives at socket `p % threads.len()`. A network that cannot do that
+    /// returns one socket, for the first thread, which must be the current one.
+    ///
+    /// # Errors
+    /// The same as for [`Network::bind`].
+    fn bind_shared(
+        &self,
+        address: SocketAddr,
+        _threads: &[TaskThread],
+    ) -> io::Result<Vec<Arc<dyn quinn::AsyncUdpSocket>>> {
+        Ok(vec![self.bind(address)?])
+    }
+
     /// Returns the MTU of this machine's route to `address`, if it is known.
     ///
     /// The MTU includes the IP and UDP headers. Later hops may have a smaller one.

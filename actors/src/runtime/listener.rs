@@ -173,8 +173,21 @@ impl Route {
         slot: &ActorSlot<M>,
         wrap: fn(AdmittedRequest) -> M,
     ) -> Route {
+        // If the actor has just stopped, the request is dropped, and its sender gets an error.
+        let mailbox = slot.clone();
+        let deliver = move |admitted| drop(mailbox.cast(wrap(admitted)));
+        Route::without_mailbox(requests, actor, permits, slot, deliver)
+    }
+
+    /// Like [`Route::new`], but calls `deliver` on the thread that received the request.
+    pub fn without_mailbox<M: Message + Sync>(
+        requests: &'static RequestTable,
+        actor: &'static str,
+        permits: usize,
+        slot: &ActorSlot<M>,
+        deliver: impl Fn(AdmittedRequest) + Send + Sync + 'static,
+    ) -> Route {
         let slot = slot.clone();
-        let watched_slot = slot.clone();
 
         Route {
             requests,
@@ -184,9 +197,8 @@ impl Route {
             shares: ClientShares::new(permits),
             reserves: Vec::new(),
             waiters: None,
-            is_vacant: Box::new(move || watched_slot.is_vacant()),
-            // If the actor has just stopped, the request is dropped, and its sender gets an error.
-            deliver: Box::new(move |admitted| drop(slot.cast(wrap(admitted)))),
+            is_vacant: Box::new(move || slot.is_vacant()),
+            deliver: Box::new(deliver),
         }
     }
 

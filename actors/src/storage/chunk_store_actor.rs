@@ -1,9 +1,11 @@
 //! `ChunkStoreActor`: serves chunk reads and writes, and makes the node exit if its disk fails.
 //!
-//! The actor receives requests from clients ([`Service::Chunks`]) and from other storage nodes
-//! ([`Service::Replicas`]). It is part of the storage node's supervision tree. After a disk
-//! failure, the actor fails at every restart, until it reaches the supervisor's restart limit and
-//! the node exits with that reason.
+//! Requests come from clients ([`Service::Chunks`]) and from other storage nodes
+//! ([`Service::Replicas`]), and are served only while the actor runs. They skip its mailbox: the
+//! [`TransferServer`] starts each on the thread that received it.
+//!
+//! The actor is part of the storage node's supervision tree. After a disk failure, it fails at every
+//! restart, until it reaches the supervisor's restart limit and the node exits with that reason.
 //!
 //! There are separate concurrency limits for reads, replica checks, writes from clients, and writes
 //! from other storage nodes. A single client can use only a share of the first three.
@@ -42,20 +44,16 @@ const CLIENT_ADMISSION_FACTOR: usize = 4;
 /// The listener admits this many times more replica writes than can run at once. The rest queue.
 const REPLICA_ADMISSION_FACTOR: usize = 2;
 
-/// A message to the [`ChunkStoreActor`].
-pub enum ChunkStoreMessage {
-    /// Serve this request to read or write chunks.
-    Serve(AdmittedRequest),
-}
-
 /// Creates the listener's routes to the [`ChunkStoreActor`] in `slot`.
 #[must_use]
-pub fn routes(slot: &ActorSlot<ChunkStoreMessage>) -> Vec<Route> {
+pub fn routes(slot: &ActorSlot<!>, server: &Arc<TransferServer>) -> Vec<Route> {
     let transfers = STORE_READS_MAX + PRIMARY_WRITES_MAX;
     let transfers_per_client = STORE_READS_PER_CLIENT_MAX + PRIMARY_WRITES_PER_CLIENT_MAX;
 
     let route = |requests, permits| {
-        Route::new(requests, "ChunkStoreActor", permits, slot, ChunkStoreMessage::Serve)
+        let server = server.clone();
+        let deliver = move |admitted| server.clone().serve(admitted);
+        Route::without_mailbox(requests, "ChunkStoreActor", permits, slot, deliver)
     };
     vec![
         route(CHUNKS, CLIENT_ADMISSION_FACTOR * transfers)
@@ -64,14 +62,13 @@ pub fn routes(slot: &ActorSlot<ChunkStoreMessage>) -> Vec<Route> {
     ]
 }
 
-/// The actor that serves chunk reads and writes. It reports its pools' usage to the meter.
-pub struct ChunkStoreActor(pub Meter);
+/// The actor that watches the disk. No transfer starts while it is not running.
+pub struct ChunkStoreActor;
 
 /// Limits the concurrent transfers of one kind, such as reads, in total and per client.
-#[derive(Clone)]
 struct Pool {
     permits: Arc<Semaphore>,
-    shares: Arc<ClientShares>,
+    shares: ClientShares,
 }
 
 /// The permits that a transfer holds until it ends.
@@ -98,27 +95,46 @@ impl Pool {
     }
 }
 
-/// The state of a running [`ChunkStoreActor`].
-pub struct ChunkStoreState {
+/// Starts the transfers of all threads, within the node's limits.
+pub struct TransferServer {
     node: StorageNode,
     reads: Pool,
     checks: Pool,
     primary_writes: Pool,
     replica_writes: Pool,
-    #[allow(dead_code, reason = "held: the watch ends with the actor")]
-    watch: OwnedTask<()>,
 }
 
-impl ChunkStoreState {
-    /// Starts a task that serves the request once it gets a permit.
-    fn serve(&self, admitted: AdmittedRequest) {
-        let node = self.node.clone();
-        let reads = self.reads.clone();
-        let primary_writes = self.primary_writes.clone();
-        let replica_writes = self.replica_writes.clone();
-        let checks = self.checks.clone();
+impl TransferServer {
+    /// Creates a server that reports the usage of its pools to `meter`.
+    #[must_use]
+    pub fn new(node: StorageNode, meter: &Meter) -> Arc<TransferServer> {
+        let pool = |name, limit, per_client| {
+            let permits = Arc::new(Semaphore::new(limit));
+            meter.watch_pool(name, &permits, limit);
+            Pool { permits, shares: ClientShares::new(per_client).with_gateways(limit) }
+        };
 
-        admitted.serve(&self.node.scope, move |inbound| async move {
+        Arc::new(TransferServer {
+            node,
+            reads: pool("chunk_reads", STORE_READS_MAX, STORE_READS_PER_CLIENT_MAX),
+            checks: pool("copy_checks", COPY_CHECKS_MAX, COPY_CHECKS_PER_CLIENT_MAX),
+            primary_writes: pool(
+                "primary_writes",
+                PRIMARY_WRITES_MAX,
+                PRIMARY_WRITES_PER_CLIENT_MAX,
+            ),
+            replica_writes: pool("replica_writes", REPLICA_WRITES_MAX, REPLICA_WRITES_MAX),
+        })
+    }
+
+    /// Starts a task on the request's thread that serves it once it gets a permit.
+    fn serve(self: Arc<Self>, admitted: AdmittedRequest) {
+        let peers = admitted.inbound().peers.clone();
+        let scope = peers.scope().clone();
+        let node = StorageNode { scope: scope.clone(), peers, ..self.node.clone() };
+
+        admitted.serve(&scope, move |inbound| async move {
+            let TransferServer { reads, checks, primary_writes, replica_writes, .. } = &*self;
             let peer = inbound.peer.clone();
             let is_client_transfer = inbound.service == Service::Chunks
                 && [ReadChunks::METHOD, ReadRanges::METHOD, WriteChunk::METHOD]
@@ -172,52 +188,24 @@ impl ChunkStoreState {
 }
 
 impl Actor for ChunkStoreActor {
-    type Msg = ChunkStoreMessage;
-    type State = ChunkStoreState;
+    type Msg = !;
+    /// The task that watches the disk.
+    type State = OwnedTask<()>;
     type Arguments = StorageNode;
 
     async fn pre_start(
         &self,
-        _: ActorRef<ChunkStoreMessage>,
+        _: ActorRef<!>,
         node: StorageNode,
-    ) -> Result<ChunkStoreState, ActorProcessingErr> {
-        if node.store.is_failed() {
+    ) -> Result<OwnedTask<()>, ActorProcessingErr> {
+        let StorageNode { store, scope, .. } = node;
+        if store.is_failed() {
             return Err(DISK_FAILED.into());
         }
 
-        let store = node.store.clone();
-        let watch = node.scope.spawn_permanent(TaskName::StoreHealth, async move {
+        Ok(scope.spawn_permanent(TaskName::StoreHealth, async move {
             store.failed().await;
             DISK_FAILED
-        });
-
-        let pool = |name, limit, per_client| {
-            let permits = Arc::new(Semaphore::new(limit));
-            self.0.watch_pool(name, &permits, limit);
-            Pool { permits, shares: Arc::new(ClientShares::new(per_client).with_gateways(limit)) }
-        };
-        Ok(ChunkStoreState {
-            node,
-            reads: pool("chunk_reads", STORE_READS_MAX, STORE_READS_PER_CLIENT_MAX),
-            checks: pool("copy_checks", COPY_CHECKS_MAX, COPY_CHECKS_PER_CLIENT_MAX),
-            primary_writes: pool(
-                "primary_writes",
-                PRIMARY_WRITES_MAX,
-                PRIMARY_WRITES_PER_CLIENT_MAX,
-            ),
-            replica_writes: pool("replica_writes", REPLICA_WRITES_MAX, REPLICA_WRITES_MAX),
-            watch,
-        })
-    }
-
-    async fn handle(
-        &self,
-        _: ActorRef<ChunkStoreMessage>,
-        message: ChunkStoreMessage,
-        state: &mut ChunkStoreState,
-    ) -> Result<(), ActorProcessingErr> {
-        let ChunkStoreMessage::Serve(admitted) = message;
-        state.serve(admitted);
-        Ok(())
+        }))
     }
 }

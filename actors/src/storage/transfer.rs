@@ -1,6 +1,6 @@
 //! Transfers: tasks that receive, store and send chunks.
 //!
-//! The `ChunkStoreActor` starts one task for each transfer. The task moves the bytes between a
+//! The `TransferServer` starts one task for each transfer. The task moves the bytes between a
 //! network stream and the chunk store. The bytes never pass through the mailbox of an actor.
 //!
 //! - [`primary_write`]: stores a chunk from a client and forwards the chunk to the other replicas.

@@ -111,7 +111,7 @@ impl ClientContext {
             snapshot_pins: None,
             sending: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
             receiving: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
-            threads: Arc::new(TransferThreads::new(world, settings.threads)),
+            threads: Arc::new(TransferThreads::new(world, &settings)),
             prepared: Arc::default(),
             extents: Arc::new(SharedExtents::new()),
             world: world.clone(),

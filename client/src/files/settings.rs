@@ -30,6 +30,9 @@ pub struct ClientSettings {
     /// The maximum number of threads that transfer chunks, including the caller's. `None` is one
     /// for each core, at most four.
     pub threads: Option<usize>,
+    /// Set this if the caller's thread has much other work. With four threads or more, it then
+    /// leaves fast transfers to the others.
+    pub is_own_thread_busy: bool,
     /// Limit on the file data that all transfers together move per second, in each direction.
     pub bytes_per_second_max: Option<NonZeroU64>,
     /// Timeout of a request while no metadata node has ever responded to this client.
@@ -96,6 +99,7 @@ impl Default for ClientSettings {
             max_udp_payload: None,
             large_packets: true,
             threads: None,
+            is_own_thread_busy: false,
             bytes_per_second_max: None,
             connect_timeout: Duration::from_secs(5),
             operation_timeout: Duration::from_secs(30),

@@ -141,6 +141,7 @@ impl TestCluster {
             cache: CACHE_DEFAULT,
             max_udp_payload: 6500,
             large_packets: true,
+            threads: Some(1),
             metrics_listen: MetricsListen::Off,
             log_level: LogFilter::default(),
             log_format: LogFormat::default(),

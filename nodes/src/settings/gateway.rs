@@ -12,8 +12,6 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-/// The valid values of the setting `threads`.
-const THREADS: RangeInclusive<usize> = 1..=64;
 /// The valid values of the setting `memory_bytes`: 32 MiB to 1 TiB.
 const MEMORY: RangeInclusive<ByteCount> = ByteCount(32 << 20)..=ByteCount(1 << 40);
 /// The valid values of the setting `max_connections`.
@@ -85,9 +83,7 @@ impl GatewaySettings {
             key: layers.required_path("key")?,
             metadata: layers.required("metadata", Value::addresses)?,
             tls: read_tls_files(&layers)?,
-            threads: layers.optional("threads", |value| {
-                value.parse().filter(|threads| THREADS.contains(threads))
-            })?,
+            threads: layers.threads()?,
             options: read_options(&layers)?,
             max_udp_payload: layers.max_udp_payload()?,
             large_packets: layers.large_packets()?,

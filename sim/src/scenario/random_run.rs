@@ -62,6 +62,8 @@ const LARGE_CHUNKS_EVERY: u64 = 6;
 
 /// Probability that a storage node uses large packets, in parts per million.
 const LARGE_PACKETS_PPM: u32 = 750_000;
+/// Probability that a storage node has several threads, in parts per million.
+const THREADS_PPM: u32 = 250_000;
 
 /// Probability that the cluster is encrypted, in parts per million.
 const ENCRYPTED_PPM: u32 = 500_000;
@@ -136,6 +138,8 @@ async fn start_cluster(world: &mut SimWorld, plan: &RunPlan) -> Result<StartedCl
 
     let mut packet_random = world.random("packets");
     cluster.choose_large_packets(|| packet_random.chance(LARGE_PACKETS_PPM));
+    let mut thread_random = world.random("threads");
+    cluster.choose_threads(|| if thread_random.chance(THREADS_PPM) { 3 } else { 1 });
     for (host, nodes) in plan.hosts.iter().enumerate() {
         for node in nodes {
             cluster.member_mut(*node)?.set_host(host);

@@ -15,9 +15,10 @@ use crate::world::provider;
 use crate::world::random::{Random, Seed};
 use crate::world::receiver::{self, Receiver};
 use crate::world::trace::Trace;
-use dfs_transport::world::{HttpsClient, HttpsExchange, HttpsRequest, Network, Scope};
+use dfs_transport::world::{HttpsClient, HttpsExchange, HttpsRequest, Network, Scope, TaskThread};
 use link::{Fate, Wire};
 use parking_lot::{Mutex, MutexGuard};
+use quinn::AsyncUdpSocket;
 use quinn::udp::{EcnCodepoint, Transmit};
 use socket::{Port, SimSocket};
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +57,8 @@ struct NetworkState {
     packets: u64,
     /// Packets that have not arrived yet, sorted by arrival time and then by the order of sending.
     in_flight: BTreeMap<(Duration, u64), Packet>,
-    ports: BTreeMap<SocketAddr, Arc<Port>>,
+    /// The sockets at each address. Among several, the sender's port chooses.
+    ports: BTreeMap<SocketAddr, Vec<Arc<Port>>>,
     next_port: BTreeMap<IpAddr, u16>,
     default_link: Link,
     /// Link settings for single directions. They take precedence over `links_of`.
@@ -284,7 +286,8 @@ impl SimNetwork {
 
             // `outcome` is the word for the trace. `receive` fails if the socket's buffer is full.
             let is_cut = state.is_cut((from.ip(), to.ip()));
-            let outcome = match state.ports.get(&to) {
+            let ports = state.ports.get(&to);
+            let outcome = match ports.map(|ports| &ports[usize::from(from.port()) % ports.len()]) {
                 _ if is_cut => "cut-off",
                 None => "unbound",
                 Some(port) if port.receive(packet) => {
@@ -299,7 +302,7 @@ impl SimNetwork {
         state.earliest_arrival()
     }
 
-    /// Unbinds a socket, unless another socket already has its address.
+    /// Unbinds a socket and those that share its address, unless another socket has taken that.
     fn unbind(&self, port: &Arc<Port>) {
         let mut state = self.state();
         if state.is_bound(port) {
@@ -311,7 +314,7 @@ impl SimNetwork {
 impl NetworkState {
     /// Returns true if `port` still owns its address.
     fn is_bound(&self, port: &Arc<Port>) -> bool {
-        self.ports.get(&port.address).is_some_and(|owner| Arc::ptr_eq(owner, port))
+        self.ports.get(&port.address).into_iter().flatten().any(|owner| Arc::ptr_eq(owner, port))
     }
 
     fn is_cut(&self, (from, to): Direction) -> bool {
@@ -458,10 +461,13 @@ impl Host {
             self.network.unbind(&port);
         }
     }
-}
 
-impl Network for Host {
-    fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
+    /// Binds `count` sockets to one address.
+    fn bind_all(
+        &self,
+        address: SocketAddr,
+        count: usize,
+    ) -> io::Result<Vec<Arc<dyn AsyncUdpSocket>>> {
         let is_local_address = address.ip().is_unspecified() || address.ip() == self.address;
         if self.fenced.load(Ordering::Relaxed) || !is_local_address {
             return Err(io::ErrorKind::AddrNotAvailable.into());
@@ -475,10 +481,25 @@ impl Network for Host {
             return Err(io::ErrorKind::AddrInUse.into());
         }
 
-        let port = Arc::new(Port::new(address));
-        state.ports.insert(address, port.clone());
-        self.bound.lock().push(Arc::downgrade(&port));
-        Ok(Arc::new(SimSocket::new(self.network.clone(), port)))
+        let ports: Vec<_> = (0..count).map(|_| Arc::new(Port::new(address))).collect();
+        state.ports.insert(address, ports.clone());
+        self.bound.lock().extend(ports.iter().map(Arc::downgrade));
+        let open = |port| Arc::new(SimSocket::new(self.network.clone(), port)) as _;
+        Ok(ports.into_iter().map(open).collect())
+    }
+}
+
+impl Network for Host {
+    fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        Ok(self.bind_all(address, 1)?.remove(0))
+    }
+
+    fn bind_shared(
+        &self,
+        address: SocketAddr,
+        threads: &[TaskThread],
+    ) -> io::Result<Vec<Arc<dyn AsyncUdpSocket>>> {
+        self.bind_all(address, threads.len())
     }
 
     /// Returns the MTU of the default link. A fault can give the path a smaller one.

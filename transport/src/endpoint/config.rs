@@ -40,7 +40,7 @@ const WINDOW_BYTES_PER_SECOND: f64 = 160.0 * 1024.0 * 1024.0;
 /// The maximum number of bytes by which the windows of one connection grow.
 const GROWTH_BYTES_MAX: u64 = 13 * 1024 * 1024;
 /// The maximum total growth of the windows of all connections of an endpoint.
-const ALL_GROWTH_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(super) const ALL_GROWTH_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The maximum number of concurrent requests on a connection for small messages.
 const CONTROL_STREAMS_MAX: u32 = 512;
 /// The maximum number of concurrent requests on a connection for bulk data.
@@ -86,6 +86,7 @@ impl QuicConfigs {
         world: &World,
         identity: &Identity,
         settings: &EndpointSettings,
+        window_growth: Arc<Semaphore>,
     ) -> Result<QuicConfigs, BindError> {
         let clock = &world.wall_clock;
 
@@ -125,7 +126,7 @@ impl QuicConfigs {
             world: world.clone(),
             role: identity.peer().role,
             max_udp_payload: settings.max_udp_payload,
-            window_growth: Arc::new(Semaphore::new(ALL_GROWTH_BYTES_MAX)),
+            window_growth,
             is_closed: Arc::default(),
         })
     }

@@ -2,7 +2,7 @@
 
 use crate::exchange::Exchange;
 use crate::identity::PeerIdentity;
-use crate::peers::ConnectionClass;
+use crate::peers::{ConnectionClass, Peers};
 use bytes::Bytes;
 use dfs_core::format::build::Build;
 use dfs_core::model::Signer;
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 /// Handles the requests that peers send to this node.
 pub trait Dispatch: Send + Sync + 'static {
-    /// Handles one request. Must not block: longer work belongs in a task.
+    /// Handles one request, on the thread that received it. Longer work belongs in a task.
     ///
     /// If the request's exchange is dropped without a response, the request fails at the peer.
     fn dispatch(&self, inbound: InboundRequest);
@@ -82,6 +82,8 @@ pub struct InboundRequest {
     pub message: Bytes,
     /// The stream for the response and for further data.
     pub exchange: Exchange,
+    /// The outgoing connections of the thread that received the request.
+    pub peers: Peers,
     /// Reserves memory for the message, within the limit for all messages of the endpoint.
     pub(super) permit: OwnedSemaphorePermit,
 }

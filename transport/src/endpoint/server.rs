@@ -17,7 +17,9 @@ use crate::frame::{HELLO_BYTES_MAX, RequestHeader, message_bytes_max};
 use crate::hello::Hello;
 use crate::identity::{PeerCertificate, PeerIdentity};
 use crate::lock::Mutex;
-use crate::peers::{CertificateFault, HELLO_WAIT, UnreachableReason, identify, receive_hello};
+use crate::peers::{
+    CertificateFault, HELLO_WAIT, Peers, UnreachableReason, identify, receive_hello,
+};
 use crate::share::ClientShares;
 use crate::validator::Direction;
 use bytes::Bytes;
@@ -42,7 +44,7 @@ const MESSAGE_WAIT: Duration = Duration::from_secs(10);
 const DEADLINE_MAX: Duration = Duration::from_secs(600);
 
 /// The limits for incoming connections and requests. All connections of an endpoint share them.
-struct ServerLimits {
+pub(super) struct ServerLimits {
     handshakes: Arc<Semaphore>,
     connections: Arc<Semaphore>,
     clients: Arc<Semaphore>,
@@ -58,7 +60,7 @@ struct ServerLimits {
 }
 
 impl ServerLimits {
-    fn new(settings: &EndpointSettings) -> ServerLimits {
+    pub(super) fn new(settings: &EndpointSettings) -> ServerLimits {
         let semaphore =
             |permits: usize| Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
 
@@ -117,6 +119,7 @@ struct Session {
     shared: Arc<Shared>,
     limits: Arc<ServerLimits>,
     dispatch: Arc<dyn Dispatch>,
+    peers: Peers,
     peer: PeerIdentity,
     key: KeyId,
     signed_after: Option<WallTime>,
@@ -156,10 +159,16 @@ impl From<CallError> for RejectedRequest {
     }
 }
 
-/// Accepts connections until the endpoint is closed.
-pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
+/// Accepts connections until the endpoint is closed, and serves them on the socket's thread.
+///
+/// `peers` are that thread's outgoing connections.
+pub(super) async fn serve(
+    shared: Arc<Shared>,
+    limits: Arc<ServerLimits>,
+    dispatch: Arc<dyn Dispatch>,
+    peers: Peers,
+) {
     let settings = &shared.settings;
-    let limits = Arc::new(ServerLimits::new(settings));
     let quarter_of_handshakes = settings.handshakes_max / 4;
 
     while let Some(incoming) = shared.quinn.accept().await {
@@ -195,7 +204,7 @@ pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
         let handshake = limits.admit_handshake(address.ip(), has_unreserved_permits);
         let connection_permit = limits.connections.clone().try_acquire_owned();
         let (Some(handshake), Ok(connection_permit)) = (handshake, connection_permit) else {
-            shared.rejections.add(Rejection::Connection);
+            shared.state.rejections.add(Rejection::Connection);
             tracing::debug!(peer = %address, "refused a connection: too many connections");
             incoming.refuse();
             continue;
@@ -204,9 +213,10 @@ pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
         let shared = shared.clone();
         let limits = limits.clone();
         let dispatch = dispatch.clone();
+        let peers = peers.clone();
         shared.world.scope.clone().spawn_request(async move {
             let _connection_permit = connection_permit;
-            serve_connection(shared, limits, dispatch, incoming, large, handshake).await;
+            serve_connection(shared, limits, dispatch, peers, incoming, large, handshake).await;
         });
     }
 }
@@ -219,6 +229,7 @@ async fn serve_connection(
     shared: Arc<Shared>,
     limits: Arc<ServerLimits>,
     dispatch: Arc<dyn Dispatch>,
+    peers: Peers,
     incoming: Incoming,
     large: Option<LargePackets>,
     handshake: OwnedSemaphorePermit,
@@ -234,7 +245,7 @@ async fn serve_connection(
     let quic = match tls_outcome.unwrap_or(Err(ConnectionError::TimedOut)) {
         Ok(quic) => quic,
         Err(error) => {
-            shared.rejections.add(Rejection::Handshake);
+            shared.state.rejections.add(Rejection::Handshake);
             return log_connection_close(address, None, &UnreachableReason::from(&error));
         }
     };
@@ -248,7 +259,7 @@ async fn serve_connection(
         match greeting.unwrap_or(Err(UnreachableReason::Hello(Refusal::DeadlineExceeded))) {
             Ok(introduction) => introduction,
             Err(reason) => {
-                shared.rejections.add(Rejection::Hello);
+                shared.state.rejections.add(Rejection::Hello);
                 log_connection_close(address, None, &reason);
                 return reason.close(&quic);
             }
@@ -262,7 +273,7 @@ async fn serve_connection(
     };
     let share_permit = limits.client_shares.of(&peer).map(Semaphore::try_acquire_owned).transpose();
     let (Ok(_client_permit), Ok(_share_permit)) = (client_permit, share_permit) else {
-        shared.rejections.add(Rejection::Connection);
+        shared.state.rejections.add(Rejection::Connection);
         return UnreachableReason::Hello(Refusal::Overloaded).close(&quic);
     };
     drop(handshake);
@@ -273,7 +284,7 @@ async fn serve_connection(
     }
     quic.set_max_concurrent_bi_streams(streams_max(hello.class));
     tracing::debug!(%peer, %address, build = %hello.build, "accepted a connection");
-    let _gauge_guard = shared.connections[peer.role as usize].enter();
+    let _gauge_guard = shared.state.connections[peer.role as usize].enter();
 
     // From now on, the peer may open a large-packet connection in addition to this one.
     if large.is_none() && connection.allows_large_packets() {
@@ -294,6 +305,7 @@ async fn serve_connection(
         shared,
         limits,
         dispatch,
+        peers,
         peer,
         key,
         signed_after,
@@ -444,13 +456,14 @@ async fn serve_stream(session: Arc<Session>, mut exchange: Exchange) {
         deadline,
         message,
         exchange,
+        peers: session.peers.clone(),
         permit,
     });
 }
 
 /// Counts a rejected request, and sends the refusal if the stream still works.
 async fn reject_request(session: &Session, exchange: Exchange, request: RejectedRequest) {
-    session.shared.rejections.add(request.rejection);
+    session.shared.state.rejections.add(request.rejection);
 
     if let Some(refusal) = request.refusal {
         tracing::debug!(

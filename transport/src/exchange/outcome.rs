@@ -2,6 +2,7 @@
 //! transferred.
 
 use dfs_core::model::refusal::Refusal;
+use std::iter::Sum;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use strum::{IntoStaticStr, VariantArray};
@@ -45,6 +46,14 @@ impl Traffic {
     #[must_use]
     pub fn bytes(&self) -> (u64, u64) {
         (self.sent.load(Ordering::Relaxed), self.received.load(Ordering::Relaxed))
+    }
+}
+
+impl<'a> Sum<&'a Traffic> for Traffic {
+    fn sum<I: Iterator<Item = &'a Traffic>>(parts: I) -> Traffic {
+        let add = |total: (u64, u64), part: (u64, u64)| (total.0 + part.0, total.1 + part.1);
+        let (sent, received) = parts.map(Traffic::bytes).fold((0, 0), add);
+        Traffic { sent: sent.into(), received: received.into() }
     }
 }
 

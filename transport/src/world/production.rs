@@ -2,6 +2,7 @@
 //! wall clock and UDP sockets.
 
 mod job_batches;
+mod shared_port;
 
 use super::scope::{Offload, Scope};
 use super::worker::{Delivery, Job, WorkerQueue};
@@ -81,23 +82,25 @@ impl Network for UdpNetwork {
 
     #[allow(clippy::disallowed_methods, reason = "the one owner of UDP sockets")]
     fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
-        let socket = std::net::UdpSocket::bind(address)?;
-        let options = quinn::udp::UdpSockRef::from(&socket);
-        let state = quinn::udp::UdpSocketState::new(options)?;
+        register(std::net::UdpSocket::bind(address)?)
+    }
 
-        // Ignore errors: the socket also works with smaller buffers, only more slowly.
-        let _ = state.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
-        let _ = state.set_send_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
-
-        if let Ok(receive_bytes) = state.recv_buffer_size((&socket).into())
-            && let Ok(send_bytes) = state.send_buffer_size((&socket).into())
-            && let Some(warning) = buffer_warning(receive_bytes, send_bytes)
-        {
-            static WARNED: Once = Once::new();
-            WARNED.call_once(|| tracing::warn!("{warning}"));
+    #[allow(clippy::disallowed_methods, reason = "the one owner of UDP sockets")]
+    fn bind_shared(
+        &self,
+        address: SocketAddr,
+        threads: &[TaskThread],
+    ) -> io::Result<Vec<Arc<dyn quinn::AsyncUdpSocket>>> {
+        match shared_port::share(std::net::UdpSocket::bind(address)?, threads.len()) {
+            Ok(sockets) => {
+                let pairs = threads.iter().zip(sockets);
+                pairs.map(|(thread, socket)| thread.enter(|_| register(socket))).collect()
+            }
+            Err(error) => {
+                tracing::warn!(%error, "threads cannot share the UDP port; using one thread");
+                Ok(vec![self.bind(address)?])
+            }
         }
-
-        quinn::Runtime::wrap_udp_socket(&quinn::TokioRuntime, socket)
     }
 
     #[allow(clippy::disallowed_methods, reason = "the one owner of UDP sockets")]
@@ -115,6 +118,26 @@ impl Network for UdpNetwork {
     fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         Ok((host, port).to_socket_addrs()?.collect())
     }
+}
+
+/// Enlarges a socket's buffers, and registers it with the current runtime.
+fn register(socket: std::net::UdpSocket) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
+    let options = quinn::udp::UdpSockRef::from(&socket);
+    let state = quinn::udp::UdpSocketState::new(options)?;
+
+    // Ignore errors: the socket also works with smaller buffers, only more slowly.
+    let _ = state.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
+    let _ = state.set_send_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
+
+    if let Ok(receive_bytes) = state.recv_buffer_size((&socket).into())
+        && let Ok(send_bytes) = state.send_buffer_size((&socket).into())
+        && let Some(warning) = buffer_warning(receive_bytes, send_bytes)
+    {
+        static WARNED: Once = Once::new();
+        WARNED.call_once(|| tracing::warn!("{warning}"));
+    }
+
+    quinn::Runtime::wrap_udp_socket(&quinn::TokioRuntime, socket)
 }
 
 /// Returns a warning if the system granted smaller socket buffers than requested.
@@ -187,8 +210,8 @@ impl Offload for Threads {
 
         // Give the thread its own scope, because each thread measures its own suspensions and
         // batches its own blocking jobs.
-        let scope = scope.for_thread(Arc::new(Threads::default()));
         let runtime = handle_receiver.recv().map_err(io::Error::other)??;
+        let scope = scope.for_thread(Arc::new(Threads::default()), runtime.clone());
         Ok(TaskThread { scope, runtime, _running: Some(stop_sender) })
     }
 

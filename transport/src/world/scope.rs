@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, JoinHandle};
 
@@ -86,6 +87,8 @@ struct Inner {
     name: String,
     offload: Arc<dyn Offload>,
     process: Arc<ProcessState>,
+    /// The runtime of a [`TaskThread`]. Other scopes spawn on the caller's runtime.
+    runtime: Option<Handle>,
     /// True while the scope is paused.
     ///
     /// It is read without a lock before every poll, but changed only while `tasks` is locked.
@@ -97,16 +100,17 @@ struct Inner {
 }
 
 impl Inner {
-    fn new(name: String, offload: Arc<dyn Offload>, process: Arc<ProcessState>) -> Arc<Inner> {
-        Arc::new(Inner {
+    fn new(name: String, offload: Arc<dyn Offload>, process: Arc<ProcessState>) -> Inner {
+        Inner {
             name,
             offload,
             process,
+            runtime: None,
             paused: AtomicBool::new(false),
             tasks: Mutex::default(),
             suspensions: Arc::default(),
             turns: OnceLock::new(),
-        })
+        }
     }
 }
 
@@ -123,13 +127,17 @@ struct Tasks {
 impl Scope {
     /// Creates a scope without tasks. `offload` will run its blocking work.
     pub fn new(name: impl Into<String>, offload: Arc<dyn Offload>) -> Scope {
-        Scope { inner: Inner::new(name.into(), offload, Arc::default()), owner: Arc::default() }
+        let inner = Inner::new(name.into(), offload, Arc::default());
+        Scope { inner: Arc::new(inner), owner: Arc::default() }
     }
 
     /// Creates the scope of another thread. It has its own tasks, and the same owner.
-    pub(super) fn for_thread(&self, offload: Arc<dyn Offload>) -> Scope {
+    pub(super) fn for_thread(&self, offload: Arc<dyn Offload>, runtime: Handle) -> Scope {
         let inner = Inner::new(self.inner.name.clone(), offload, self.inner.process.clone());
-        Scope { inner, owner: self.owner.clone() }
+        Scope {
+            inner: Arc::new(Inner { runtime: Some(runtime), ..inner }),
+            owner: self.owner.clone(),
+        }
     }
 
     /// Returns a handle to the same scope that reports the failures of its tasks separately.
@@ -254,7 +262,11 @@ impl Scope {
         // takes the lock too.
         let registration = TaskRegistration { scope: self.clone(), id };
         let future = ScopedFuture { name, future: Some(future), registration };
-        let handle = tokio::spawn(CURRENT.scope(self.clone(), CURRENT_TASK.scope(name, future)));
+        let future = CURRENT.scope(self.clone(), CURRENT_TASK.scope(name, future));
+        let handle = match &self.inner.runtime {
+            Some(runtime) => runtime.spawn(future),
+            None => tokio::spawn(future),
+        };
 
         // Store the abort handle, unless the task has already ended. If the scope was killed before
         // the handle was stored, `kill` has missed this task, so abort it here.

@@ -23,10 +23,15 @@ impl TaskThread {
         TaskThread { scope: scope.clone(), runtime: Handle::current(), _running: None }
     }
 
+    /// Returns the scope whose tasks run on this thread.
+    #[must_use]
+    pub fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
     /// Calls `start` on the calling thread, but in the context of this thread's runtime.
     ///
-    /// The tasks that `start` spawns in the given scope, and the sockets that it opens, belong to
-    /// this `TaskThread`.
+    /// The sockets that `start` opens belong to this `TaskThread`. It gets [`TaskThread::scope`].
     pub fn enter<T>(&self, start: impl FnOnce(&Scope) -> T) -> T {
         let _runtime_guard = self.runtime.enter();
         start(&self.scope)

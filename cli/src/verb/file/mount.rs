@@ -126,6 +126,9 @@ pub struct MountArgs {
     /// The default buffer size is the memory divided by this number
     #[arg(long, hide = true, default_value = "8")]
     memory_part: NonZeroU64,
+    /// Threads that exchange data with storage nodes [default: the number of cores, at most 4]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=64))]
+    threads: Option<u8>,
     /// Query the cluster on every lookup. Writers then never wait for this mount
     #[arg(long)]
     no_leases: bool,

@@ -6,7 +6,8 @@
 
 use super::ClientContext;
 use crate::files::error::TransferFailure;
-use dfs_transport::endpoint::Endpoint;
+use crate::files::settings::ClientSettings;
+use dfs_transport::endpoint::{Endpoint, THREADS_DEFAULT_MAX};
 use dfs_transport::gauge::Gauge;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{TaskThread, World};
@@ -25,8 +26,6 @@ const FAST_BYTES_PER_SECOND: f64 = 4e6;
 const FAST_TRANSFERS_MIN: u32 = 4;
 /// Upper limit for the count of fast transfers, so that a few slow ones turn extra threads off.
 const FAST_TRANSFERS_MAX: u32 = 4 * FAST_TRANSFERS_MIN;
-/// The default maximum number of threads, including the client's own.
-const THREADS_DEFAULT_MAX: usize = 4;
 
 /// The network traffic of one client thread, in bytes of UDP payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +60,8 @@ struct Threads {
     unstarted: usize,
     /// The load of each thread, beginning with the client's own.
     loads: Vec<ThreadLoad>,
+    /// True if the client's own thread takes no transfers while extra threads are used.
+    spares_own_thread: bool,
     /// Rises by one with each fast transfer, and halves with each slow one.
     fast_transfers: u32,
 }
@@ -87,12 +88,10 @@ struct ExtraThread {
 impl ExtraThread {
     /// Starts a thread with a QUIC endpoint of its own, and a clone of `client` that uses it.
     fn start(client: &ClientContext, number: usize) -> io::Result<ExtraThread> {
-        let thread = client.world.scope.thread(&format!("transfers-{number}"))?;
-        // `enter` runs a closure with the new thread's scope, so that the endpoint's tasks run
-        // there.
-        let world = World { scope: thread.enter(Clone::clone), ..client.world.clone() };
+        let thread = client.world.scope.thread(&format!("transfers-{}", number + 1))?;
+        let world = client.world.with_scope(thread.scope().clone());
         let endpoint =
-            thread.enter(|_| client.endpoint.sibling(&world)).map_err(io::Error::other)?;
+            thread.enter(|_| client.endpoint.sibling(&world, number)).map_err(io::Error::other)?;
 
         let peers = endpoint.peers();
         let threads = Arc::default();
@@ -109,12 +108,14 @@ impl Threads {
     /// Until several transfers have been fast, only the client's own thread is used.
     fn choose(&mut self, client: &ClientContext) -> &mut ThreadLoad {
         let should_spread = self.fast_transfers >= FAST_TRANSFERS_MIN;
+        // The first entry is the client's own thread.
+        let skipped = usize::from(should_spread && self.spares_own_thread);
         if should_spread
             && self.unstarted > 0
-            && self.loads.iter().all(|load| load.transfers.value() > 0)
+            && self.loads[skipped..].iter().all(|load| load.transfers.value() > 0)
         {
             self.unstarted -= 1;
-            match ExtraThread::start(client, self.loads.len() + 1) {
+            match ExtraThread::start(client, self.loads.len()) {
                 Ok(thread) => self
                     .loads
                     .push(ThreadLoad { thread: Some(Arc::new(thread)), ..ThreadLoad::default() }),
@@ -122,24 +123,25 @@ impl Threads {
             }
         }
 
-        // The first entry is the client's own thread.
-        let candidates = self.loads.iter_mut().take(if should_spread { usize::MAX } else { 1 });
+        let has_choice = should_spread && self.loads.len() > 1;
+        let candidates = if has_choice { &mut self.loads[skipped..] } else { &mut self.loads[..1] };
         candidates
+            .iter_mut()
             .min_by_key(|load| (load.transfers.value(), load.bytes))
             .expect("a client has its own thread")
     }
 }
 
 impl TransferThreads {
-    /// Allows up to `threads` threads, including the client's own.
+    /// Allows as many threads as `settings` do, including the client's own.
     ///
     /// The default is one for each core, up to [`THREADS_DEFAULT_MAX`].
-    pub(crate) fn new(world: &World, threads: Option<usize>) -> TransferThreads {
-        let unstarted = threads
-            .unwrap_or_else(|| world.scope.cores().min(THREADS_DEFAULT_MAX))
-            .saturating_sub(1);
+    pub(crate) fn new(world: &World, settings: &ClientSettings) -> TransferThreads {
+        let threads =
+            settings.threads.unwrap_or_else(|| world.scope.cores().min(THREADS_DEFAULT_MAX));
         TransferThreads(Mutex::new(Threads {
-            unstarted,
+            unstarted: threads.saturating_sub(1),
+            spares_own_thread: settings.is_own_thread_busy && threads >= THREADS_DEFAULT_MAX,
             loads: vec![ThreadLoad::default()],
             fast_transfers: 0,
         }))
@@ -184,9 +186,8 @@ impl ClientContext {
             None => transfer(self).await,
             Some(extra_thread) => {
                 let client = extra_thread.client.clone();
-                let task = extra_thread
-                    .thread
-                    .enter(|scope| scope.spawn_request(async move { transfer(&client).await }));
+                let scope = extra_thread.thread.scope();
+                let task = scope.spawn_request(async move { transfer(&client).await });
                 task.owned().await.unwrap_or(Err(TransferFailure::Stalled))
             }
         }?;

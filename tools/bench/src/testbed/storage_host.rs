@@ -56,6 +56,7 @@ impl HostPlan {
         let mut settings = read_settings(directory, NodeName::storage(id))?;
         settings.max_udp_payload = UDP_PAYLOAD_BYTES;
         settings.large_packets = false;
+        settings.threads = Some(1);
         let mut environment = environment::open(&settings, build)?;
 
         let store = SyntheticStore::new(self.size, id);

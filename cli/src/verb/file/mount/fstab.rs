@@ -33,6 +33,7 @@ const PASSED: &[&str] = &[
     "temp_dir",
     "inode_cache",
     "buffer_size",
+    "threads",
     "log",
     "log_opens",
     "timeout",
@@ -50,7 +51,7 @@ struct HelperArgs {
     directory: OsString,
     /// ro, bg, remount, prefix=NAME, allow_other, personal, shared, write_back, rescue_dir=DIR,
     /// sync, dirsync, noexec, 32bit, no_leases, temp_dir=DIR, inode_cache=SIZE, buffer_size=SIZE,
-    /// log=FILE, log_opens, timeout=TIME, bwlimit=RATE
+    /// threads=COUNT, log=FILE, log_opens, timeout=TIME, bwlimit=RATE
     #[arg(short, value_delimiter = ',')]
     options: Vec<String>,
     /// Only warn about unknown options

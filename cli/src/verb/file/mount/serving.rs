@@ -37,6 +37,8 @@ impl MountArgs {
             too_few_nodes_timeout: timeout,
             repair_timeout: timeout,
             read_timeout: timeout,
+            threads: self.threads.map(usize::from),
+            is_own_thread_busy: true,
             ..ClientSettings::default()
         };
         let client = connect::open(world, &cluster, self.bandwidth.limit(client_settings))?;

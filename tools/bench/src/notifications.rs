@@ -190,7 +190,7 @@ impl NotificationRun<'_> {
 
     async fn put(&self, directory: &str) -> Result<u64, Failure> {
         let name = format!("{directory}/small-{}", self.files.replace(self.files.get() + 1));
-        Ok(self.client.put(&name, self.content.clone()).await?.size)
+        Ok(self.client.put(&name, &self.content[..]).await?.size)
     }
 
     async fn until_received(&self, requests: u64) {

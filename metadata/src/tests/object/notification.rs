@@ -5,6 +5,7 @@ use crate::record::DeliveryCursor;
 use crate::state::{DELIVERIES, NOTIFICATIONS};
 use crate::{Delivered, RecordDelivery, delivery_cursors, next_delivery, open_targets};
 use dfs_core::limit::{DELIVERY_PAGE_MAX, USER_NOTIFYING_DIRECTORIES_MAX};
+use dfs_core::types::name::NameBytes;
 
 const URL: &str = "https://example.org/private";
 

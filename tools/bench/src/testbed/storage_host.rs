@@ -83,7 +83,7 @@ impl HostPlan {
 pub async fn run(directory: &Path, host: u64, build: Build) -> Result<(), Failure> {
     let plan = HostPlan::read(directory)?;
     end_with(plan.parent)?;
-    logging::start(format!("h{host}"), &LogFilter::default(), LogFormat::Text, None)?;
+    logging::start(format!("h{host}"), &LogFilter::default(), LogFormat::Text)?;
 
     // Start one node at a time, so that their handshakes do not time out on a busy machine.
     let mut nodes = Vec::new();

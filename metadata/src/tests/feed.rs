@@ -8,6 +8,7 @@ use super::checker::tables::StateTables;
 use super::*;
 use crate::feed::watch;
 use dfs_core::limit::{WATCH_LEASE, WATCHES_MAX, WRITER_SILENCE_MAX, WRITING_EVENT_INTERVAL};
+use dfs_core::types::id::CommitNumber;
 use dfs_core::types::name::NameBytes;
 use follower::{TreeCopy, apply_event};
 

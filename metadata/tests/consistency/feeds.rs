@@ -3,7 +3,6 @@
 use super::tables::{StateTables, set_row};
 use super::{compare, compare_rows, forbid};
 use dfs_core::format::encoding;
-use dfs_core::model::WatchKind;
 use dfs_core::types::id::{CommitNumber, InodeId};
 use dfs_core::types::name::NameBytes;
 use dfs_metadata::inspect::{FeedRecord, FeedTotals, StateRecord};
@@ -12,7 +11,8 @@ use std::collections::BTreeMap;
 /// The tables of the feed. Of events and moved files, only their sizes are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeedTables {
-    watches: BTreeMap<(String, NameBytes, WatchKind), ()>,
+    /// By user, path and the number of the kind.
+    watches: BTreeMap<(String, NameBytes, u8), ()>,
     feeds: BTreeMap<NameBytes, FeedRecord>,
     rows: BTreeMap<(NameBytes, CommitNumber), usize>,
     moved_files: BTreeMap<(NameBytes, CommitNumber), usize>,
@@ -23,7 +23,9 @@ impl FeedTables {
     /// Inserts or removes a row of one of these tables, and ignores other rows.
     pub fn set(&mut self, record: &StateRecord, exists: bool) {
         match record {
-            StateRecord::Watch(key, _) => set_row(&mut self.watches, key.clone(), (), exists),
+            StateRecord::Watch((user, path, kind), _) => {
+                set_row(&mut self.watches, (user.clone(), path.clone(), *kind as u8), (), exists);
+            }
             StateRecord::Feed(path, feed) => set_row(&mut self.feeds, path.clone(), *feed, exists),
             StateRecord::FeedRow(key, row) => {
                 set_row(&mut self.rows, key.clone(), key.0.len() + encoding::size(row), exists);

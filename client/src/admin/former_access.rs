@@ -17,8 +17,6 @@ use std::collections::BTreeMap;
 
 /// The owner that root's mount shows for an inode without one.
 pub(super) const ROOT_OWNER: FileOwner = FileOwner { user: 0, group: 0 };
-/// The mode bit that lets all users read.
-const OTHER_READ: u32 = 0o004;
 
 /// The directories that a restore has checked, by full path.
 ///
@@ -134,10 +132,9 @@ fn restored_attributes(live: &ListEntry, former: &ListEntry) -> FileAttributes {
         attributes.mode.get_or_insert(default);
     }
 
-    // The new owner must not gain a private file, or lend its rights to a program.
+    // Root stands for a missing owner, but must not lend its rights to a program.
     if attributes.owner.is_none() && live.attributes().owner.is_some() {
-        let is_private = attributes.mode.is_some_and(|mode| u32::from(mode) & OTHER_READ == 0);
-        attributes.owner = is_private.then_some(ROOT_OWNER);
+        attributes.owner = Some(ROOT_OWNER);
         if is_file {
             attributes.mode = attributes.mode.map(FileMode::without_set_id);
         }

@@ -49,9 +49,17 @@ async fn no_command_takes_an_unfinished_file_for_an_object() {
     run("mv half-written/d/k half-written/moved").fails(6, "is unfinished");
     run("purge half-written/d/k --yes").fails(6, "S3 still serves");
     assert!(run("cp -r half-written/d half-written/e").stderr.contains("is unfinished"));
-    run("cp half-written/d/k half-written-outside").succeeds();
+    let warning = run("cp half-written/d/k half-written-outside").succeeds().stderr;
+    assert!(warning.contains("is unfinished"), "{warning}");
 
-    run("snapshot create half-written s").succeeds();
+    let backup = tempfile::tempdir().unwrap();
+    std::fs::write(backup.path().join("k"), b"old").unwrap();
+    let result = run(&format!("sync s3://half-written/d {}", backup.path().display()));
+    assert!(result.code != 0 && result.stderr.contains("is unfinished"), "{}", result.stderr);
+    assert_eq!(std::fs::read(backup.path().join("k")).unwrap(), b"old");
+
+    let warning = run("snapshot create half-written s").succeeds().stderr;
+    assert!(warning.contains("s/d/k is unfinished"), "{warning}");
     run("rm half-written/d/k").succeeds();
     let report = run("snapshot restore half-written s --yes --no-undo").succeeds().stderr;
     assert!(report.contains("half-written/d/k was unfinished"), "{report}");

@@ -19,7 +19,8 @@ pub use advice::{
 pub(super) use boundary::of_crossing;
 pub use mirror::of_mirror;
 pub use node::no_such_node;
-pub use unfinished::{check_copy, check_finished, finish_file};
+pub(crate) use unfinished::is_in_bucket;
+pub use unfinished::{UnfinishedSearch, check_copy, check_finished, check_source, finish_file};
 
 use crate::files::error::ClientError;
 use dfs_core::types::advice::Advice;

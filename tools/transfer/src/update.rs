@@ -16,7 +16,7 @@ use crate::side::{ClusterSide, LocalSide, Side, relative};
 use crate::stored::{complete, copy_within_cluster, loses_s3_metadata, lost_source, may_complete};
 use crate::upload::{UploadMemory, UploadOptions, Uploader};
 use crate::{Goal, Transfer, contents, stamp};
-use dfs_client::failure::{Failure, FailureKind, check_copy, of_upload};
+use dfs_client::failure::{Failure, FailureKind, check_copy, check_source, of_upload};
 use dfs_client::local_file::{Links, blocking};
 use dfs_client::report::Omissions;
 use dfs_client::{
@@ -137,6 +137,13 @@ impl<'a> FileUpdates<'a> {
             write_all(self.transfer.world, reader, std::io::sink(), progress, Failure::output)
                 .await?;
             return Ok(FileUpdate::new(None, Outcome::Verified));
+        }
+
+        // Do not replace the backup of an object with the partial output of a program.
+        if let Side::Cluster(from) = self.transfer.source
+            && *stored(source).is_unfinished
+        {
+            Box::pin(check_source(&from.client, stored(source), &from.name(path)?)).await?;
         }
 
         // If another hard link of this file was already copied, link to that copy.

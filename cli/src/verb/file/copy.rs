@@ -18,7 +18,7 @@ use crate::view::output::note;
 use crate::view::progress::{ProgressDisplay, SharedProgress, Verbosity};
 use crate::view::transfer::{TransferTotals, TreeView};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind, check_copy};
+use dfs_client::failure::{Failure, FailureKind, check_copy, check_source};
 use dfs_client::naming::location::Location;
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, ClientError, FileInfo, ParentCheck, Replace, UploadRequest, advice};
@@ -230,6 +230,9 @@ impl CopyArgs {
 
             if let Some(file) = &file {
                 check_copy(clients.target, file, name).await?;
+                if let Err(failure) = check_source(clients.source, file, from).await {
+                    note(format_args!("warning: {}", failure.message));
+                }
             }
 
             let is_within_cluster = source.cluster == target.cluster;

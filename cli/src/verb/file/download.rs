@@ -14,7 +14,7 @@ use crate::view::transfer::{
     FileResult, TransferTotals, TreeView, lost_lines, note_resuming, too_open_warning,
 };
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::{Failure, FailureKind, check_source};
 use dfs_client::local_file::{blocking, directory_of, is_stream, open_stream, sync};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, DownloadRequest, IfUnreadable, NameBytes, PARALLEL_MAX, Progress};
@@ -346,6 +346,11 @@ impl Download<'_> {
                 let parent = directory_of(out).to_owned();
                 blocking(self.world, move || create_directories(&parent, Path::new(""), 0o777))
                     .await??;
+            }
+            if out.is_some()
+                && let Err(failure) = check_source(self.client, file, name).await
+            {
+                note(format_args!("warning: {}", failure.message));
             }
             self.fetch(file, out, &progress).await
         };

@@ -7,18 +7,13 @@ use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
-use dfs_client::failure::{Failure, FailureKind, finish_file};
+use dfs_client::failure::{Failure, FailureKind, UnfinishedSearch, finish_file};
 use dfs_client::operation::bucket::remove_bucket;
 use dfs_client::operation::quota::name_outer_links;
 use dfs_client::report::BucketReport;
 use dfs_client::report::moment::utc;
 use dfs_client::{BucketDirectory, Client, FileName, advice, audience};
 use dfs_core::wire::metadata::{AcceptBucket, BucketAcl, BucketName, CreateBucket, FileMode};
-
-/// Maximum number of files that `adopt` lists in its search for unfinished ones.
-const SEARCHED_FILES_MAX: usize = 100_000;
-/// Maximum number of unfinished files that it names.
-const NAMED_FILES_MAX: usize = 10;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -281,27 +276,11 @@ async fn check_links(client: &Client, bucket: &BucketName) -> Result<(), Failure
 
 /// Names the first files of an adopted bucket that S3 does not show, because they are unfinished.
 async fn report_unfinished_files(client: &Client, bucket: &BucketName) -> Result<(), Failure> {
-    let mut listing = client.tree().list(bucket.directory().prefix());
-    let mut searched_count = 0;
-    let mut named_count = 0;
+    let mut search = UnfinishedSearch::default();
+    search.run(client, bucket.directory().prefix()).await?;
+    search.lines("it is no object yet").into_iter().for_each(note);
 
-    while let Some(file) = listing.next().await? {
-        if searched_count == SEARCHED_FILES_MAX || named_count == NAMED_FILES_MAX {
-            note(format_args!(
-                "the search for unfinished files, which are no objects yet, stopped at {}",
-                file.name
-            ));
-            break;
-        }
-
-        searched_count += 1;
-        if *file.is_unfinished {
-            note(format_args!("{} is unfinished, so it is no object yet", file.name));
-            named_count += 1;
-        }
-    }
-
-    if named_count > 0 {
+    if !search.names.is_empty() {
         note(finish_file());
     }
     Ok(())

@@ -101,3 +101,30 @@ fn the_mask_of_an_acl_never_becomes_the_permissions_of_the_group() {
         is "$acl" getfacl tree/pay"#,
     );
 }
+
+#[test]
+fn an_upload_gives_no_permissions_to_the_group_of_its_directory() {
+    needs!();
+    run(
+        r#"mkdir -p s/d; echo a >s/f; echo b >s/d/g; chgrp -R 500 s; chmod 640 s/f s/d/g; chmod 2775 s/d
+        M=$OLDPWD; mkdir $M/{other,same,shared}; chgrp 600 $M/{other,shared}; chgrp 500 $M/same; chmod g+s $M/shared
+        says 'left out: owner' $DFS put s/f $C/other/implicit/; has '600 0' $M/other/implicit/f
+        for name in other same shared; do $DFS sync s $C/$name/s; done
+        for name in same shared; do has '640 0' $M/$name/s/d/g; has '2775 0' $M/$name/s/d; done
+
+        # Neither a second run nor a replacement opens the copies.
+        says 'up to date' $DFS sync s $C/other/s; echo more >>s/f; $DFS sync s $C/other/s
+        has '600 0' $M/other/s/f; has '600 0' $M/other/s/d/g; has '755 0' $M/other/s/d
+        chgrp 500 $M/other/implicit/f; chmod 640 $M/other/implicit/f
+        $DFS put --overwrite s/f $C/other/implicit/; has '640 0' $M/other/implicit/f"#,
+    );
+}
+
+#[test]
+fn a_restore_takes_back_what_had_no_owner() {
+    needs!();
+    run(
+        r#"echo x >f; $DFS put f $C/d/f; $DFS snapshot create $C/d s; M=$OLDPWD; chown -R 1234:1234 $M/d
+        $DFS snapshot restore $C/d s --yes; has '644 0' $M/d/f; has '755 0' $M/d"#,
+    );
+}

@@ -10,6 +10,7 @@
 mod contents;
 mod entry;
 mod exclusion;
+mod inherited_group;
 mod local;
 mod observer;
 pub mod operand;
@@ -33,6 +34,7 @@ mod update;
 mod upload;
 
 pub use exclusion::Pattern;
+pub use inherited_group::InheritedGroups;
 pub use local::directory::create_directories;
 pub use local::part_file::{Kept, PartFile};
 pub use local::special_file::is_at as is_special_file;

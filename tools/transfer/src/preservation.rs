@@ -6,7 +6,8 @@
 //! | within a cluster | everything | the same; in a mirror, all but the owner |
 //! | between clusters, and with `archive` | everything | everything |
 //!
-//! Without `archive`, an existing root only closes to the users whom its source keeps out.
+//! Without `archive`, an existing root only closes to the users whom its source keeps out. An
+//! upload without it adds no permission for another group than the source's.
 //!
 //! Deliberately absent: disks and networks.
 
@@ -22,7 +23,7 @@ use dfs_core::wire::metadata::{
 use rustix::process::{getegid, geteuid, getgroups};
 
 const SET_ID_BITS: u32 = 0o6000;
-const SET_GROUP_ID: u32 = 0o2000;
+pub(crate) const SET_GROUP_ID: u32 = 0o2000;
 const STICKY: u32 = 0o1000;
 const READ_BY_OTHERS: u32 = 0o044;
 const OWNER_BITS: u32 = 0o700;
@@ -335,6 +336,7 @@ impl Preservation {
         }
         if source.mode.is_some() {
             self.copy_permissions(source, &mut entry);
+            remove_bits(&mut entry, self.withheld_bits(source, current));
         }
         if self.copies_everything() {
             entry
@@ -361,6 +363,19 @@ impl Preservation {
             withhold_privileges(&mut entry, current);
         }
         entry
+    }
+
+    /// Returns the bits of the source's mode that `copy` must not gain, because of its group.
+    pub(crate) fn withheld_bits(&self, source: &EntryAttributes, copy: &EntryAttributes) -> u32 {
+        let is_plain_upload = matches!(self.direction, Direction::Upload) && !self.is_archive;
+        let has_other_group =
+            source.owner.zip(copy.owner).is_some_and(|(source, copy)| source.group != copy.group);
+
+        if is_plain_upload && has_other_group {
+            source.group_privileges() & !copy.posix_mode().map_or(0, u32::from)
+        } else {
+            0
+        }
     }
 
     /// Returns the source's owner, as far as an entry with `current` can get it.
@@ -433,7 +448,9 @@ impl Preservation {
         };
 
         // A user who copies her own files from or to this machine loses no owner.
-        let is_own = !self.copies_everything() && source.owner == Some(self.user.ids);
+        let is_own = !self.copies_everything()
+            && source.owner == Some(self.user.ids)
+            && self.withheld_bits(source, copy) == 0;
         let lacks_owner = source.owner.is_some() && source.owner != copy.owner && !is_own;
         let lacks_set_id = set_id_bits(source) & !set_id_bits(copy) != 0;
 
@@ -450,6 +467,15 @@ impl Preservation {
     }
 }
 
+impl EntryAttributes {
+    /// Returns the mode bits that give the group more than others, also on a directory's entries.
+    pub(crate) fn group_privileges(&self) -> u32 {
+        let mode = self.mode.map_or(0, u32::from);
+        let inheritance = if self.is_directory { SET_GROUP_ID } else { 0 };
+        mode & (GROUP_BITS & !(mode << 3) | inheritance)
+    }
+}
+
 /// Returns the bits that chmod(2) may leave on `copy`. The source's mask is only safe for its ACL.
 fn mode_limit(source: &EntryAttributes, copy: &EntryAttributes) -> Option<u32> {
     let (safe_mode, posix_mode) = source.mode.zip(source.posix_mode())?;
@@ -458,7 +484,7 @@ fn mode_limit(source: &EntryAttributes, copy: &EntryAttributes) -> Option<u32> {
 }
 
 /// Clears bits of an entry's mode, as chmod(2) does.
-fn remove_bits(entry: &mut EntryAttributes, bits: u32) {
+pub(crate) fn remove_bits(entry: &mut EntryAttributes, bits: u32) {
     let default =
         if entry.is_directory { FileMode::DEFAULT_DIRECTORY } else { FileMode::DEFAULT_FILE };
     let old_mode = entry.posix_mode().unwrap_or(default);

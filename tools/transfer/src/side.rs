@@ -4,9 +4,10 @@
 //! local target.
 
 use crate::entry::{Entry, EntryAttributes, FileIdentity, Node, parent};
+use crate::inherited_group::InheritedGroups;
 use crate::local::attribute;
 use crate::local::directory::{NEW_DIRECTORY_MODE, create_directories, open_below};
-use crate::preservation::{DirectoryGoal, Preservation, TargetDirectory};
+use crate::preservation::{DirectoryGoal, Preservation, TargetDirectory, remove_bits};
 use crate::{stamp, stored};
 use dfs_client::failure::{Failure, FailureKind, of_directory};
 use dfs_client::local_file::{Links, blocking, sync};
@@ -64,6 +65,7 @@ pub struct ClusterSide {
     name: Option<FileName>,
     /// The name to show in messages.
     display_name: String,
+    pub(crate) groups: InheritedGroups,
 }
 
 /// A directory in the target that is ready for its entries.
@@ -93,7 +95,8 @@ impl Side {
     ) -> Side {
         let tree = client.tree().in_operation(OperationId(world.entropy.number()));
         let prefix = name.as_ref().map_or_default(FileName::prefix);
-        Side::Cluster(Box::new(ClusterSide { client, tree, prefix, name, display_name }))
+        let groups = InheritedGroups::default();
+        Side::Cluster(Box::new(ClusterSide { client, tree, prefix, name, display_name, groups }))
     }
 
     /// Closes the client of a cluster.
@@ -335,7 +338,11 @@ impl ClusterSide {
     ) -> Result<ReadyDirectory, ClientError> {
         let name = self.name(path)?;
         let now = world.wall_clock.now();
-        let initial = preservation.initial(source).over(now.into());
+        let mut initial = preservation.initial(source);
+        let withheld_bits = self.groups.withheld_bits(&self.client, &name, source, preservation);
+        remove_bits(&mut initial, Box::pin(withheld_bits).await?);
+        let initial = initial.over(now.into());
+
         let (directory, is_new) =
             match self.tree.make_new_directory(check.path(name.clone()), initial).await {
                 // A request without a mode only makes an existing directory explicit.

@@ -543,13 +543,22 @@ impl<'a> FileUpdates<'a> {
                     world: self.transfer.world,
                     client: &to.client,
                     preservation: &self.preservation,
+                    groups: &to.groups,
                     links: options.links,
                     // A mirror has compared the files already.
                     skips_equal_files: !options.is_mirror(),
                 };
                 let parent = self.implicit_directories.check_parent(to, path).await?;
                 let request = UploadRequest { parallel: Some(parallel), parent, ..request(to)? };
-                let upload = uploader.upload(&from.path(path), source, request).await?;
+                let target = step.target.as_ref();
+                let upload = uploader.upload(&from.path(path), source, target, request).await?;
+
+                // The plan could not know which group a new file gets.
+                let planned = self.preservation.omissions(&source.entry_attributes(), None);
+                if target.is_none() && upload.omissions.owners > planned.owners {
+                    let omissions = Omissions { owners: 1, ..Omissions::default() };
+                    self.transfer.observer.report(Event::Omitted(omissions));
+                }
                 (upload.file, upload.outcome)
             }
             Route::WithinCluster(side) => self.copy_stored(side, stored(source), path).await?,

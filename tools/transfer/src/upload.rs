@@ -3,9 +3,10 @@
 use crate::Transfer;
 use crate::contents::{StoredFile, equals_local};
 use crate::entry::{EntryAttributes, FileNode, Node};
+use crate::inherited_group::InheritedGroups;
 use crate::local::attribute;
 use crate::observer::{Event, Outcome};
-use crate::preservation::Preservation;
+use crate::preservation::{Preservation, remove_bits};
 use crate::side::{ClusterSide, Side};
 use crate::{scan, stamp, stored};
 use bytes::Bytes;
@@ -164,6 +165,8 @@ pub struct Uploader<'a> {
     pub client: &'a Client,
     /// Decides which attributes the files get.
     pub preservation: &'a Preservation,
+    /// The groups that the target's directories pass on.
+    pub groups: &'a InheritedGroups,
     /// Whether symbolic links are followed, or uploaded as links.
     pub links: Links,
     /// True if a file is not sent again when the cluster has an equal one under its name.
@@ -208,20 +211,23 @@ impl Uploader<'_> {
         };
 
         match blocking(self.world, inspect).await? {
-            Ok(Node::File(node)) => self.upload(path, &node, request).await,
+            Ok(Node::File(node)) => self.upload(path, &node, None, request).await,
             Ok(_) => Err(Failure::local_file("read", path, &Errno::ISDIR.into())),
             Err(cause) => Err(Failure::local_file("read", path, &cause)),
         }
     }
 
     /// Uploads the file at `path`, which a scan described as `node`.
+    ///
+    /// `target` is the file that it replaces, if a scan has found one.
     pub(crate) async fn upload(
         &self,
         path: &Path,
         node: &FileNode,
+        target: Option<&FileNode>,
         request: UploadRequest<'_>,
     ) -> Result<UploadedFile, Failure> {
-        let Uploader { world, client, preservation, links, .. } = *self;
+        let Uploader { world, client, preservation, groups, links, .. } = *self;
 
         // Take a regular file's attributes from the descriptor that also delivers its bytes.
         let mut source = None;
@@ -232,8 +238,18 @@ impl Uploader<'_> {
         } else {
             node.entry_attributes()
         };
+
+        let withheld_bits = match target {
+            Some(old) => preservation.withheld_bits(&attributes, &old.entry_attributes()),
+            None => {
+                Box::pin(groups.withheld_bits(client, &request.name, &attributes, preservation))
+                    .await?
+            }
+        };
+        let mut initial = preservation.initial(&attributes);
+        remove_bits(&mut initial, withheld_bits);
         let request = UploadRequest {
-            attributes: preservation.initial(&attributes).over(node.attributes),
+            attributes: initial.over(node.attributes),
             preserve: preservation.existing(),
             ..request
         };
@@ -249,7 +265,10 @@ impl Uploader<'_> {
         } else if stored::complete(client.tree(), &file, &attributes, preservation).await? {
             outcome = Outcome::Updated;
         }
-        Ok(UploadedFile { file, outcome, omissions: preservation.omissions(&attributes, None) })
+
+        let mut omissions = preservation.omissions(&attributes, None);
+        omissions.owners |= u64::from(withheld_bits != 0);
+        Ok(UploadedFile { file, outcome, omissions })
     }
 
     /// Uploads the bytes of a regular file, unless the cluster has an equal, reusable one.

@@ -27,8 +27,8 @@ use dfs_core::wire::metadata::{FileInfo, FileType};
 pub use dfs_transfer::operand::upload::base_name;
 use dfs_transfer::operand::upload::{Operands, PlannedUpload, Recursion, is_piped};
 use dfs_transfer::{
-    Direction, Fidelity, Goal, Kept, Options, Outcome, Preservation, Side, Transfer, Transferred,
-    UploadOptions, UploadedFile, Uploader,
+    Direction, Fidelity, Goal, InheritedGroups, Kept, Options, Outcome, Preservation, Side,
+    Transfer, Transferred, UploadOptions, UploadedFile, Uploader,
 };
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
@@ -399,6 +399,7 @@ impl UploadArgs {
             world,
             client,
             preservation: &Preservation::new(Direction::Upload, fidelity),
+            groups: &InheritedGroups::default(),
             links: if is_archive && !self.follow { Links::Refused } else { Links::Followed },
             skips_equal_files: !self.overwrite,
         };

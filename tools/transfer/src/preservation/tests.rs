@@ -89,6 +89,19 @@ fn a_mirror_keeps_an_acl_in_effect_only_if_the_source_has_it_too() {
 }
 
 #[test]
+fn an_upload_adds_no_permission_for_another_group_and_reports_that() {
+    let direction = Direction::Upload;
+    let rules = Preservation { direction, ..download_by(ALICE, false) }.for_mirror();
+    let source = file(ALICE, 0o774);
+
+    for (owner, expected_mode, omitted_owners) in [(ALICE, 0o774, 0), (BOB, 0o764, 1)] {
+        let goal = rules.of_existing(&source, &file(owner, 0o620));
+        assert_eq!(goal, file(owner, expected_mode));
+        assert_eq!(rules.omissions(&source, Some(&goal)).owners, omitted_owners);
+    }
+}
+
+#[test]
 fn a_replaced_local_file_allows_no_more_than_the_old_file_or_the_source() {
     let replace = |source: EntryAttributes, old: EntryAttributes| {
         download_by(BOB, false).of_replacement(&source, &old, &file(BOB, 0o600))

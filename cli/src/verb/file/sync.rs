@@ -36,8 +36,8 @@ name, but a file replaces a non-empty directory only with --delete. Files delete
 a cluster go to its trash; local files cannot be restored.
 
 A pattern matches names at any depth, or relative to SOURCE if it begins with /. It matches only \
-directories if it ends with /. * and ? match within a name, and ** matches any number of \
-directories.";
+directories if it ends with /. * and ? match within a name, and ** matches any text, \
+including slashes. So as in rsync, a/**/f matches a/b/c/f, but not a/f.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -5,7 +5,7 @@
 
 use super::Lifecycle;
 use super::attributes::StoredTimes;
-use super::view::{CommitPlanner, CommitTracker};
+use super::view::{CommitPlanner, CommitTracker, Editor};
 use crate::limit::TOUCH_INTERVAL;
 use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::FileTouch;
@@ -99,10 +99,22 @@ impl CommitTracker<'_> {
         }
     }
 
-    /// Stops the touches just before a commit. Returns the earliest mtime that it may store.
-    pub fn end_touches(&mut self) -> Option<FileTime> {
+    /// Stops the touches just before a commit, which replaces them with the last write's time.
+    pub fn end_touches(&mut self) {
         self.pending.touches.superseded = None;
-        self.pending.touches.next_mtime()
+    }
+}
+
+impl Editor<'_> {
+    /// Keeps a commit from undoing an mtime that another machine has set since the last write.
+    pub fn keep_later_mtime(&mut self, now: FileTime) {
+        let stored = self.attributes.times().modified;
+        let touches = &self.pending.touches;
+        let is_known = [touches.superseded, touches.last_sent].contains(&Some(stored));
+
+        if !is_known && stored < now {
+            self.advance_pending_mtime(stored.next_change(stored));
+        }
     }
 }
 
@@ -160,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn touches_rise_and_stay_below_the_commit_without_changing_the_writers_mtime() {
+    fn touches_rise_but_the_commit_has_the_time_of_the_last_write() {
         let (mut state, now) = stored_file();
         write(&mut state, 100, now);
 
@@ -176,8 +188,24 @@ mod tests {
         assert_eq!((second.expected_ctime, second.time), (FileTime(99), FileTime(249)));
         assert_eq!(state.shown().attributes().modified, FileTime(100));
 
-        assert_eq!(state.commits().end_touches(), Some(FileTime(250)));
+        state.edit().keep_later_mtime(FileTime(300));
+        state.commits().end_touches();
+        assert_eq!(state.plan().commit().attributes.modified, Some(FileTime(100)));
         assert_eq!(is_due(&state, now), None);
+    }
+
+    #[test]
+    fn a_commit_passes_only_a_foreign_mtime_between_its_write_and_now() {
+        for (foreign, expected) in [(5, 100), (150, 151), (900, 100)] {
+            let (mut state, now) = stored_file();
+            write(&mut state, 100, now);
+            let attributes = FileTime(foreign).into();
+            let dated = FileInfo { attributes, changed: FileTime(150), ..info(10, 100) };
+            state.handle_found(Some(&ListEntry::File(dated)), now);
+
+            state.edit().keep_later_mtime(FileTime(300));
+            assert_eq!(state.plan().commit().attributes.modified, Some(FileTime(expected)));
+        }
     }
 
     #[test]

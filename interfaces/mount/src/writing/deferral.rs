@@ -274,7 +274,7 @@ impl DeferredChanges {
         let change_time = inode.state.lock().recent_change_time(self.context.now());
         let mut state = inode.state.lock();
         if change_time.is_none() {
-            state.edit().advance_pending_mtime(self.context.now());
+            state.edit().keep_later_mtime(self.context.now());
         }
         let DeferredCommit { commit, content } = state.plan().deferred_commit()?;
         let path = state.plan().committed_path().cloned();

@@ -40,18 +40,31 @@ def check_steady_writers():
             os.write(file, b"more")
             size, mtime = observe(name)
             last_size, last_mtime = last_seen[name]
-            assert mtime >= last_mtime, "the mtime never falls"
-
             if size == last_size and mtime > last_mtime:
                 unmoved_names.discard(name)
             last_seen[name] = (size, mtime)
 
     # Like `cp -p`, set the time before closing the file.
     os.utime(files["a"], ns=(1000, 1000))
+    write_time = os.fstat(files["b"]).st_mtime_ns
     for file in files.values():
         os.fsync(file)
     assert_equal(observe("a")[1], 1000)
-    assert observe("b")[1] >= last_seen["b"][1]
+    assert_equal(observe("b")[1], write_time)
+
+
+def check_late_store():
+    """The stored mtime is that of the write, which `make` needs. The ctime is that of the store."""
+    file = create("late")
+    os.write(file, b"once")
+    write_time = os.fstat(file).st_mtime_ns
+    while (seen := observe("late"))[1] <= write_time and seen[0] == 0:
+        pause("the mtime passes the write")
+    os.close(file)
+
+    status = os.stat(SECOND / DIRECTORY / "late")
+    assert_equal(status.st_mtime_ns, write_time)
+    assert status.st_ctime_ns > max(seen[1], write_time + 10**9)
 
 
 def moves_after_foreign_chmod():
@@ -68,6 +81,7 @@ def moves_after_foreign_chmod():
 
 
 check_steady_writers()
+check_late_store()
 
 # On a busy machine, the write can be stored first.
 while not moves_after_foreign_chmod():

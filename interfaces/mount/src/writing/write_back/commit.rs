@@ -86,7 +86,7 @@ impl WriteBack {
         let start = Instant::now();
         let has_records = inode.state.lock().journal().unfolded().is_some();
         if recent_change_time.is_none() && !was_undecided && !has_records {
-            inode.state.lock().edit().advance_pending_mtime(self.context.now());
+            inode.state.lock().edit().keep_later_mtime(self.context.now());
         }
 
         let mut change = PendingCommit { write_back: self, inode, written };
@@ -243,10 +243,7 @@ impl FileChange for PendingCommit<'_> {
         };
         *self.written = Some(upload.clone());
 
-        // Other machines have seen the mtime move during the upload, and must not see it fall.
-        let mtime_min = self.inode.state.lock().commits().end_touches();
-        commit.attributes.modified = commit.attributes.modified.max(mtime_min);
-
+        self.inode.state.lock().commits().end_touches();
         self.inherit(commit).await?;
         self.write_back.check_commit_order(self.inode)?;
         Ok(upload)

@@ -201,6 +201,8 @@ pub const AMPLE_SPACE: QuotaAmount =
     QuotaAmount { bytes: 2 * DEFERRED_BYTES_MAX, files: 2 * DEFERRED_CHANGES_MAX as u64 };
 /// Reserved inode ids are not used after this time. The cluster may have expired them.
 pub const RESERVED_IDS_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// Maximum number of files whose space from fallocate(2) is remembered.
+pub const ALLOCATIONS_MAX: usize = 4096;
 /// How long a write waits to learn the free space. After a timeout, it is accepted.
 pub const SPACE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of open files that are refreshed or stored concurrently for one call.

@@ -17,6 +17,7 @@
 //! Deliberately absent: requests, waits and clocks. The time is always an argument.
 
 mod access;
+mod allocation;
 mod attributes;
 mod completion;
 mod copy;
@@ -44,6 +45,7 @@ mod write_back;
 mod writers;
 
 pub use access::Access;
+pub use allocation::Allocations;
 pub use attributes::{AttributeUpdate, ShowMode};
 pub use completion::WriterId;
 pub use copy::CopiedRange;

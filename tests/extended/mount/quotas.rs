@@ -53,7 +53,14 @@ fn fallocate_fails_if_the_space_is_not_there() {
         r#"mkdir q; $DFS quota $PREFIX/q --bytes 1MiB >/dev/null; full='Disk quota exceeded'
         head -c 800K /dev/urandom >q/f; fallocate -l 900K q/f
         fails "$full" fallocate -l 4M q/f; fails "$full" fallocate --keep-size -l 4M q/f
-        is 921600 stat -c %s q/f; fails 'No space left' fallocate -l 10T large"#,
+        is 921600 stat -c %s q/f; fails 'No space left' fallocate -l 10T large
+
+        # The same space is promised once, until it is filled, truncated or deleted.
+        mkdir r; $DFS quota $PREFIX/r --bytes 1MiB >/dev/null
+        fallocate -l 600K r/a; fallocate -l 600K r/a; fails "$full" fallocate -l 600K r/b
+        fallocate -l 100K q/g; fails "$full" fallocate -l 100K q/h
+        dd if=/dev/urandom of=r/a bs=600K count=1 conv=notrunc status=none; fallocate -l 400K r/b
+        : >r/b; fallocate -l 400K r/c; rm r/c; soon fallocate -l 400K r/d"#,
     );
 }
 

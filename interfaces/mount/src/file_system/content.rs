@@ -105,12 +105,12 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Fails if a range of a file could not be written through `handle`. Reserves nothing.
-    pub async fn check_space(&self, handle: HandleNumber, range: Range<u64>) -> Result<(), Errno> {
+    /// Fails if a range of a file does not fit beside those that were allocated before.
+    pub async fn allocate(&self, handle: HandleNumber, range: Range<u64>) -> Result<(), Errno> {
         let file = self.volume.kernel.file(handle)?;
         self.volume.locks.session_through(self.caller.process, handle, &file)?;
         file.check().and(check_size(range.end))?;
-        self.volume.writing.space.check_range(&file.inode, range).await
+        self.volume.writing.space.allocate(&file.inode, range).await
     }
 
     /// Sets a range to zero and frees its space. The size stays the same.

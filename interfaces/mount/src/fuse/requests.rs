@@ -460,14 +460,14 @@ impl Filesystem for KernelRequests {
         // The kernel has asked to clear the bits that it knows. Another machine may have set more.
         let set_id = if request.uid() == Some(0) { SetId::Keep } else { SetId::Clear };
         self.serve_with_process(request, set_id, reply, async move |files| match mode.bits() {
-            // Only check that the space is free now. After `EOPNOTSUPP`, the C library would write a
-            // byte into each block, which reserves nothing either.
+            // Only this mount knows of the allocation. After `EOPNOTSUPP`, the C library would write
+            // a byte into each block, which reserves nothing.
             0 => {
-                files.check_space(handle_number(handle), offset..offset + length).await?;
+                files.allocate(handle_number(handle), offset..offset + length).await?;
                 files.extend(handle_number(handle), offset + length).await
             }
             libc::FALLOC_FL_KEEP_SIZE => {
-                files.check_space(handle_number(handle), offset..offset + length).await
+                files.allocate(handle_number(handle), offset..offset + length).await
             }
             PUNCH_HOLE => files.punch_hole(handle_number(handle), offset..offset + length).await,
             _ => Err(Errno::OPNOTSUPP),

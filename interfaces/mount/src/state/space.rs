@@ -240,8 +240,7 @@ impl CommitPlanner<'_> {
 
     /// Returns the least that filling the holes in `range` adds to the file's data.
     pub fn missing_bytes(&self, range: Range<u64>) -> u64 {
-        let stored_bytes = self.base().map_or(0, |base| base.info.data_bytes);
-        let data_bytes = stored_bytes + self.pending.dirty().data_bytes();
+        let data_bytes = self.stored_data_bytes() + self.pending.dirty().data_bytes();
         let bytes_before_end = self.size().min(range.end).saturating_sub(range.start);
         range.end - range.start - bytes_before_end.min(data_bytes)
     }

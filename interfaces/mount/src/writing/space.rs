@@ -1,5 +1,7 @@
 //! Estimates the free space, so that a write itself fails rather than a later `close`.
 
+mod allocation;
+
 use super::known_space::KnownSpace;
 use crate::context::Context;
 use crate::error::{WriteBackError, errno};
@@ -8,7 +10,7 @@ use crate::interface::SpaceUse;
 use crate::limit::{CACHE_TIME, SPACE_WAIT_MAX};
 use crate::names::Names;
 use crate::state::{
-    CreationRun, SpaceEstimate, SpaceLedger, SpaceReservation, check_free, is_scarce,
+    Allocations, CreationRun, SpaceEstimate, SpaceLedger, SpaceReservation, is_scarce,
 };
 use dfs_client::{ClientError, ErrorKind, FileTarget, InodeId, Right};
 use dfs_core::model::refusal::Refusal;
@@ -16,7 +18,6 @@ use dfs_core::wire::metadata;
 use dfs_core::wire::metadata::{QuotaAmount, QuotaKind};
 use parking_lot::Mutex;
 use rustix::io::Errno;
-use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -27,6 +28,9 @@ pub struct Space {
     known_space: Mutex<KnownSpace>,
     /// The space that pending and deferred changes have reserved.
     pub(super) ledger: Arc<SpaceLedger>,
+    pub(super) allocations: Mutex<Allocations>,
+    /// Held while an allocation is compared with the others, so that two do not refuse each other.
+    allocation_turn: tokio::sync::Mutex<()>,
 }
 
 impl Space {
@@ -36,6 +40,8 @@ impl Space {
             names: Arc::clone(names),
             known_space: Mutex::default(),
             ledger: Arc::default(),
+            allocations: Mutex::default(),
+            allocation_turn: ().into(),
         })
     }
 
@@ -47,22 +53,6 @@ impl Space {
 
         let metadata::Space { total_bytes, free_bytes, files, free_files, .. } = space;
         Ok(SpaceUse { total_bytes, free_bytes, files, free_files })
-    }
-
-    /// Fails with `EDQUOT` or `ENOSPC` if the holes in a range of a file certainly do not fit.
-    ///
-    /// Without a reply the range counts as fitting, as a write does.
-    pub async fn check_range(&self, inode: &Inode, range: Range<u64>) -> Result<(), Errno> {
-        let bytes = inode.state.lock().plan().missing_bytes(range);
-        if bytes == 0 {
-            return Ok(());
-        }
-
-        let request = Box::pin(self.request_space(inode));
-        match self.context.world.scope.timeout(SPACE_WAIT_MAX, request).await {
-            Ok(Ok(space)) => check_free(bytes, &space),
-            Ok(Err(_)) | Err(_) => Ok(()),
-        }
     }
 
     /// Refreshes a file's estimate of the free space. Leased files share that of their directory.

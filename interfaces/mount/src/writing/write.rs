@@ -253,6 +253,7 @@ impl Writing {
         }
 
         lock = self.write_back.fold(inode, lock).await?;
+        self.space.allocations.lock().handle_reshaping(inode.id, &change);
         loop {
             let buffer = self.write_back.buffer_status(&lock);
             let step = inode.state.lock().plan().next_reshape_step(&change, buffer);

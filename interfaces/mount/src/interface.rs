@@ -145,8 +145,25 @@ pub struct FileClose {
     pub opener: u32,
     /// The thread that closes it, or zero if that is unknown.
     pub closer: u32,
+    /// The process that has last written through the handle, or zero.
+    pub last_writer: u32,
+    /// The processes that can have inherited the handle.
+    pub heirs: Heirs,
+    /// True if the file has no bytes.
+    pub is_empty: bool,
     /// True if a program may go on writing through a mapping.
     pub may_be_mapped: bool,
+}
+
+/// The processes that can have inherited a handle.
+#[derive(Clone, Copy, Debug)]
+pub enum Heirs {
+    /// They cannot be found.
+    Unknown,
+    /// Those whose ids Linux has assigned after this one.
+    After(u32),
+    /// Any process.
+    All,
 }
 
 /// What a `close` means for the file that a program is writing.
@@ -154,8 +171,10 @@ pub struct FileClose {
 pub enum CloseKind {
     /// The program has finished the file.
     Last,
-    /// The program can still write to the file, through another descriptor or a mapping.
+    /// The program or a child can still write to the file, through a descriptor or a mapping.
     Duplicate,
+    /// Like `Duplicate`, but a signal has ended the child that was writing the file.
+    WriterKilled,
     /// A signal has ended the program, and Linux closes its files.
     Killed,
 }
@@ -170,6 +189,9 @@ pub trait ProcessTree: Send + Sync {
 
     /// Returns true if a process has a file open, or if that cannot be determined.
     fn has_open(&self, process: u32, inode: InodeNumber) -> bool;
+
+    /// Returns the process id that Linux has assigned last, if that is known.
+    fn newest_id(&self) -> Option<u32>;
 
     /// Returns what a running `close` means for its file, or `None` if that cannot be determined.
     ///

@@ -20,15 +20,18 @@ pub use open_file::{OpenFile, Prefetch};
 use crate::context::Context;
 use crate::inode::Inode;
 use crate::interface::{
-    Caller, CloseKind, FileClose, HandleNumber, KernelCache, Opened, ProcessTree, SystemCall,
+    Caller, CloseKind, FileClose, HandleNumber, Heirs, KernelCache, Opened, ProcessTree, SystemCall,
 };
-use crate::limit::{CACHE_TIME, ROUND_PAUSE_PER_FILE, SYSTEM_CALL_PAUSE, SYSTEM_CALL_WAIT_MAX};
+use crate::limit::{
+    CACHE_TIME, PROCESS_ID_CYCLE_MIN, ROUND_PAUSE_PER_FILE, SYSTEM_CALL_PAUSE, SYSTEM_CALL_WAIT_MAX,
+};
 use crate::state::permissions::Credentials;
 use dfs_client::InodeId;
 use parking_lot::Mutex;
 use protected_files::ProtectedFiles;
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -102,13 +105,26 @@ impl Kernel {
         let can_finish =
             file.inode.is_draft() || file.inode.state.lock().completion().is_producing(file.writer);
         let Some(processes) = self.processes.get().filter(|_| can_finish).cloned() else {
+            file.lacks_end.store(false, Ordering::Relaxed);
             return CloseKind::Last;
         };
         let is_empty = file.inode.size() == 0;
+
+        // Process ids wrap around. But with a second handle, an older process may have that one.
+        let may_have_wrapped = file.opened_at.elapsed() > PROCESS_ID_CYCLE_MIN
+            && file.inode.state.lock().handles().has_single_writer();
+        let heirs = match file.newest_process {
+            Some(_) if may_have_wrapped => Heirs::All,
+            Some(id) => Heirs::After(id),
+            None => Heirs::Unknown,
+        };
         let close = FileClose {
             inode: file.inode.number(),
             opener: file.opener,
             closer,
+            last_writer: file.last_writer.load(Ordering::Relaxed),
+            heirs,
+            is_empty,
             may_be_mapped: file.can_map && !is_empty,
         };
 
@@ -116,11 +132,22 @@ impl Kernel {
         // request.
         let scope = &self.context.world.scope;
         let check = scope.blocking(move || processes.classify_close(close));
-        match scope.timeout(CACHE_TIME, check).await {
+        let kind = match scope.timeout(CACHE_TIME, check).await {
             Ok(Ok(Some(kind))) => kind,
             // If the file is meant to stay empty, the release of its handle finishes it.
             _ if is_empty => CloseKind::Duplicate,
             _ => CloseKind::Last,
+        };
+
+        // A child's death counts only at the end, because the others may still complete the file.
+        match kind {
+            CloseKind::Duplicate => kind,
+            CloseKind::WriterKilled => {
+                file.lacks_end.store(true, Ordering::Relaxed);
+                CloseKind::Duplicate
+            }
+            _ if file.lacks_end.swap(false, Ordering::Relaxed) => CloseKind::Killed,
+            _ => kind,
         }
     }
 
@@ -158,6 +185,9 @@ impl Kernel {
         // use the thread id, because a lookup on each `open` is too slow. The two are equal in
         // single-threaded programs, such as the shells that pass on locks.
         file.opener = if caller.process == 0 { caller.thread } else { caller.process };
+        if file.is_writer {
+            file.newest_process = self.processes.get().and_then(|processes| processes.newest_id());
+        }
 
         // The name keeps the line from being suppressed as a repetition.
         tracing::info!(

@@ -59,8 +59,8 @@ pub use file_system::{DirectoryPage, FileSystem};
 pub use fuse::Mount;
 pub use interface::{
     AttributeRequest, Attributes, Caller, CloseKind, Entry, FileClose, FileKind, HandleNumber,
-    InodeNumber, KernelCache, LockRequest, NewTime, Opened, ProcessTree, SpaceUse, SystemCall,
-    WriteOrigin,
+    Heirs, InodeNumber, KernelCache, LockRequest, NewTime, Opened, ProcessTree, SpaceUse,
+    SystemCall, WriteOrigin,
 };
 pub use kernel::OPENS_TARGET;
 pub use limit::{BLOCK_CACHE_BYTES, BUFFER_BYTES, CACHE_TIME, INODE_CACHE_BYTES};

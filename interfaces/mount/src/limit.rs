@@ -66,6 +66,8 @@ pub const OPERATIONS_MAX: usize = 1024;
 pub const OPERATION_IDLE_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of threads in the process cache, and in each table of recent requests.
 pub const THREADS_MAX: usize = 1024;
+/// Linux is assumed not to use up all process ids within this time.
+pub const PROCESS_ID_CYCLE_MIN: Duration = Duration::from_secs(10);
 /// Maximum number of a process's ancestors that are searched for inherited locks.
 pub const ANCESTORS_MAX: usize = 64;
 /// Maximum number of lock requests that wait at the leader. Further ones queue locally.

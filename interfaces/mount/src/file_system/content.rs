@@ -67,7 +67,11 @@ impl FileSystem {
         // The kernel writes the pages of a mapping in its own name.
         let author =
             Author { uid: author.uid.filter(|_| origin != WriteOrigin::Mapping), ..author };
-        file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
+        if origin == WriteOrigin::Mapping {
+            file.is_mapped.store(true, Ordering::Relaxed);
+        } else {
+            file.handle_write(self.caller.process);
+        }
 
         let record_failure = |error: &Errno| {
             file.inode.state.lock().edit().interrupt_file(file.writer);
@@ -148,6 +152,7 @@ impl FileSystem {
             clears_set_id: self.caller.clears_set_id,
         };
 
+        file.handle_write(self.caller.process);
         let outcome =
             self.volume.writing.copy_range(&source_file, span, &file, offset, author).await;
         match outcome {

@@ -2,6 +2,7 @@
 //! id.
 
 mod closing;
+mod heirs;
 
 use crate::limit::{ANCESTORS_MAX, CACHE_TIME, THREADS_MAX};
 use crate::{CloseKind, FileClose, InodeNumber, ProcessTree, SystemCall};
@@ -98,6 +99,10 @@ impl ProcessTree for ProcessCache {
         }
     }
 
+    fn newest_id(&self) -> Option<u32> {
+        heirs::newest_id()
+    }
+
     fn classify_close(&self, close: FileClose) -> Option<CloseKind> {
         if close.opener == 0 || close.closer == 0 {
             return None;
@@ -106,15 +111,17 @@ impl ProcessTree for ProcessCache {
         // Check a foreign closer and its parent too: they may have inherited the file from an
         // opener that is done with it.
         let mut others = Vec::new();
-        if close.closer != close.opener && self.process_of(close.closer) != close.opener {
+        let process =
+            if close.closer == close.opener { close.opener } else { self.process_of(close.closer) };
+        if process != close.opener && process != self.process_of(close.opener) {
             others.push(close.opener);
             others.extend(self.thread_info(close.closer).parent.filter(|id| *id != close.opener));
         }
-        closing::classify(close, &others)
+        closing::classify(close, process, &others)
     }
 
     fn is_being_killed(&self, thread: u32) -> bool {
-        closing::has_exited(thread) && closing::is_killed(thread)
+        closing::has_exited(thread) && closing::fatal_signal(thread).is_some()
     }
 
     fn system_call(&self, thread: u32) -> Option<SystemCall> {

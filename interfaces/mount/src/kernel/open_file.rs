@@ -10,7 +10,7 @@ use dfs_core::types::id::History;
 use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_DIRECT, O_RDONLY, O_RDWR, O_TRUNC, O_WRONLY};
 use rustix::io::Errno;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use tokio::time::Instant;
 
 /// How often the idle time after which a handle's read-ahead stops can double.
@@ -42,6 +42,12 @@ pub struct OpenFile {
     pub opened_at: Instant,
     /// The process that opened the file.
     pub opener: u32,
+    /// For a writer, the newest process id at its `open`. Only later processes can inherit it.
+    pub newest_process: Option<u32>,
+    /// The process that has last written through this handle, or zero.
+    pub last_writer: AtomicU32,
+    /// True if a signal has ended the child that was writing, and nobody has written since.
+    pub lacks_end: AtomicBool,
     /// The subqueue of the program that opened the file. It orders the changes through this handle.
     pub subqueue: SubqueueId,
     /// How often the file had lost buffered changes when this handle was opened.
@@ -87,12 +93,21 @@ impl OpenFile {
             append_turn: Default::default(),
             opened_at: Instant::now(),
             opener: 0,
+            newest_process: None,
+            last_writer: 0.into(),
+            lacks_end: false.into(),
             subqueue,
             losses: state.loss_count(),
             history,
             has_lost_revision: false.into(),
             read_ahead: Default::default(),
         }
+    }
+
+    /// Records that a process writes through this handle.
+    pub fn handle_write(&self, process: u32) {
+        self.last_writer.store(process, Ordering::Relaxed);
+        self.lacks_end.store(false, Ordering::Relaxed);
     }
 
     /// Returns true if a program can use the kernel's cached pages through this handle.

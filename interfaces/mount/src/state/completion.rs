@@ -3,6 +3,7 @@
 //! A handle *produces* a file if it has created or truncated it, or continues one that a dead writer
 //! has left. Commits are [unfinished](dfs_core::wire::metadata::Commit::is_unfinished) until an
 //! `fsync`, or the last `close` of the last such handle. That call's own commit finishes the file.
+//! [`Kernel::classify_close`](crate::kernel::Kernel::classify_close) finds out which one is the last.
 //! A rename or link also finishes a file whose producer in this mount was killed, or has failed.
 //! A producer's own rename over another file counts as its `close`.
 //!

@@ -299,7 +299,9 @@ impl Writing {
     pub async fn release(&self, handle: HandleNumber) -> Result<(), Errno> {
         let file = self.kernel.file(handle)?;
         if file.is_writer {
-            if file.is_closer_killed.load(Ordering::Relaxed) {
+            if file.is_closer_killed.load(Ordering::Relaxed)
+                || file.lacks_end.load(Ordering::Relaxed)
+            {
                 let unknown_thread = 0;
                 let _ = Box::pin(self.flush(&file, CloseKind::Killed, unknown_thread)).await;
             }

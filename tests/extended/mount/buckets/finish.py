@@ -35,6 +35,12 @@ def begin(name):
     return os.open(name, REWRITE)
 
 
+def wait_for_change(name):
+    deadline = time.monotonic() + 30
+    while served(name) == b"old" and time.monotonic() < deadline:
+        time.sleep(0.02)
+
+
 def write_and_die(name):
     child = os.fork()
     if child == 0:
@@ -43,7 +49,7 @@ def write_and_die(name):
     os.waitpid(child, 0)
 
 
-# Neither a duplicate's close, nor a child's exit, nor a child's death finishes the file.
+# Neither a duplicate's close, nor a child's exit, nor an idle child's death ends the file.
 descriptor = begin("shared")
 os.write(descriptor, b"one")
 os.close(os.dup(descriptor))
@@ -52,6 +58,43 @@ subprocess.run(["sh", "-c", "kill -KILL $$"], stdout=descriptor, check=False)
 expect("shared", b"old")
 os.close(descriptor)
 expect("shared", b"onetwo")
+
+# A child's death leaves the old contents if it wrote last, or if nobody has written.
+for name, script in {"cut": "printf half", "unwritten": ":", "continued": "printf half"}.items():
+    descriptor = begin(name)
+    subprocess.run(["sh", "-c", f"{script}; kill -KILL $$"], stdout=descriptor, check=False)
+    if name == "continued":
+        os.write(descriptor, b" failed")
+    try:
+        os.close(descriptor)
+    except OSError:
+        assert "versions" in sys.argv[1] and name != "continued"
+    expect(name, b"half failed" if name == "continued" else b"old")
+
+# A file waits for a child that has it as its output, even for one whose parent has exited.
+for header, prefix in [(b"", []), (b"head ", []), (b"", ["setsid", "-f"])]:
+    descriptor = begin("inherited")
+    os.write(descriptor, header)
+    command = [*prefix, "sh", "-c", "read line; printf new"]
+    child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=descriptor)
+    if prefix:
+        child.wait()
+    os.close(descriptor)
+    expect("inherited", b"old")
+
+    child.stdin.close()
+    child.wait()
+    if prefix:
+        wait_for_change("inherited")
+    expect("inherited", header + b"new")
+
+# It does not wait for a child into which its descriptor has only leaked.
+descriptor = begin("leaked")
+child = subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=[descriptor])
+os.write(descriptor, b"new")
+os.close(descriptor)
+expect("leaked", b"new")
+child.communicate()
 
 subprocess.run(["touch", "empty"], check=True)
 expect("empty", b"")
@@ -125,9 +168,7 @@ ctypes.memmove(address, b"new", 3)
 expect("mapped", b"old")
 libc.munmap(ctypes.c_void_p(address), length)
 
-deadline = time.monotonic() + 30
-while served("mapped") == b"old" and time.monotonic() < deadline:
-    time.sleep(0.02)
+wait_for_change("mapped")
 expect("mapped", b"new")
 
 # The killed writer's handle has been released by now.

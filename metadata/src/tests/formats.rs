@@ -298,6 +298,8 @@ fn add_messages(catalog: &mut Catalog) {
     catalog.message::<WriteTrailer>("stream write trailer");
     catalog.message::<ReadTrailer>("stream read trailer");
     catalog.message::<WantedChunks>("stream wanted chunks");
+    catalog.message::<RecordHeader>("stream record header");
+    catalog.message::<dfs_core::journal::Descriptor>("descriptor of a record");
     catalog.message::<Digest>("stream checksum");
 
     catalog.messages::<Refusal>("refusal");
@@ -334,6 +336,7 @@ fn add_signed_bytes(catalog: &mut Catalog) {
         Permission::ReadGroup { reader: node, blob, group },
         Permission::Check { client, blob },
         Permission::ReadRanges { client, request: checksum },
+        Permission::Journal { client, first: blob, boot: dfs_core::types::id::BootId(4) },
     ] {
         // A new variant also needs a value in the list above.
         let name = match permission {
@@ -343,6 +346,7 @@ fn add_signed_bytes(catalog: &mut Catalog) {
             Permission::ReadGroup { .. } => "group read",
             Permission::Check { .. } => "check",
             Permission::ReadRanges { .. } => "range read",
+            Permission::Journal { .. } => "journal",
         };
         catalog.bytes(format!("signed {name} permission"), encode(&permission));
         catalog.bytes(format!("signed {name} token"), encode(&key.issue(&permission, expires)));

@@ -2,7 +2,7 @@
 //!
 //! An unplugged mount stands for a dead one, until the scenario lets it return.
 
-use super::{ScriptedScenario, Stage, scripted, seconds};
+use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, HungSync, OlderDisk, Stop, Unplug};
 use crate::scenario::stage::HOLDER_USER;
 use crate::scenario::stage::Nodes::{self, Leader, Metadata};
@@ -16,7 +16,6 @@ use crate::workload::mount::Call::{
 use crate::workload::mount::{Access, LockCall, Program};
 use dfs_core::wire::metadata::{DelegationMode, NodeMode, Quota};
 use dfs_core::wire::problem::ProblemKind;
-use dfs_mount::Errno;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
@@ -204,7 +203,7 @@ async fn fold_races(stage: &Stage<'_>) {
         stage.mute(Leader, node).await;
     }
     stage.close_journal().await;
-    stage.wait(seconds(1)).await;
+    stage.wait(milliseconds(1200)).await;
     stage.commit_transactions(&mut database, 2).await;
     stage.inject(Unplug, HOLDER).await;
     stage.recover(Metadata(1)).await;
@@ -229,8 +228,8 @@ async fn lock_lost(stage: &Stage<'_>) {
     stage.until_journalled(&mut database).await;
 
     stage.end_sessions().await;
-    let calls = [Write(DATABASE, 0, "late".into()), Sync(DATABASE)];
-    stage.expect_error(&mut database.program, calls, Errno::IO).await;
+    let calls = vec![Write(DATABASE, 0, "late".into()), Sync(DATABASE)];
+    stage.expect_not_durable(&mut database.program, calls).await;
     expect_all(stage, &database).await;
 }
 
@@ -238,8 +237,8 @@ async fn right_withdrawn(stage: &Stage<'_>) {
     let (mut database, _) = start(stage).await;
     forbid_holder_to_write(&stage.within(seconds(2))).await;
 
-    let calls = [Write(DATABASE, 0, "late".into()), Sync(DATABASE)];
-    stage.expect_error(&mut database.program, calls, Errno::ACCESS).await;
+    let calls = vec![Write(DATABASE, 0, "late".into()), Sync(DATABASE)];
+    stage.expect_not_durable(&mut database.program, calls).await;
     expect_all(stage, &database).await;
 }
 
@@ -263,10 +262,8 @@ async fn older_disk(stage: &Stage<'_>) {
 }
 
 async fn abandoned(stage: &Stage<'_>) {
-    let (mut database, _) = start(stage).await;
-    stage.wait(seconds(1)).await;
-    let [first, second] = stage.until_journalled(&mut database).await;
-    stage.wait(seconds(1)).await;
+    let (mut database, [first, second]) = start(stage).await;
+    stage.wait(milliseconds(1200)).await;
     let folded = database.content.clone();
     stage.commit_transactions(&mut database, 1).await;
 
@@ -295,7 +292,7 @@ async fn recovery(stage: &Stage<'_>) {
     // The next records could refer to this directory, which the backup lacks.
     stage.execute(&mut database.program, [MakeDirectory("/d".into())]).await;
     stage.commit_transactions(&mut database, 2).await;
-    stage.wait(seconds(1)).await;
+    stage.wait(milliseconds(1200)).await;
     stage.commit_transactions(&mut database, 2).await;
     stage.inject(Unplug, HOLDER).await;
 

@@ -44,7 +44,7 @@ fn survive(cluster: &Arc<Cluster>, faults: impl FnOnce(&dyn Fn()), last_victims:
         fs::write(mount.local.path().join(name), mount.stored(name)).unwrap();
     }
     let mut check = std::process::Command::new("python3");
-    check.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/extended/mount/journal.py")).arg("check");
+    check.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/extended/mount/journal.py")).arg("check");
     assert!(check.env("LOCAL", mount.local.path()).status().unwrap().success());
 }
 

@@ -18,7 +18,7 @@ use dfs_core::wire::metadata::{DelegationMode, NodeMode, Quota};
 use dfs_core::wire::problem::ProblemKind;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
-    vec![
+    let scenarios = [
         scripted("journal-one-round", 1, 3, one_round)
             .shows("A journalled sync takes one round and no log entry, and its record is freed."),
         scripted("journal-seen", 1, 3, seen)
@@ -48,7 +48,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("A replaced disk does not pass for an empty journal. An operator can give up."),
         scripted("journal-recovery", 1, 3, recovery)
             .shows("A recovery replays the records that its backup's state explains."),
-    ]
+    ];
+    scenarios.map(ScriptedScenario::with_tenants).into()
 }
 
 const HOLDER: Nodes = Nodes::User(HOLDER_USER as u64);

@@ -9,7 +9,7 @@ mod follower;
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::workload::checked_user::CheckedUser;
 use crate::world::random::Random;
-use dfs_client::{Client, ClientError, FeedReader, FileName, Principal, Replace};
+use dfs_client::{Client, ClientError, FeedReader, FileName, NameBytes, Principal, Replace};
 use dfs_core::wire::metadata::{FeedEvent, FeedStart, IfExists, ListEntry, RemoveWatch};
 use follower::{TreeCopy, apply_event};
 use std::time::Duration;
@@ -146,6 +146,7 @@ impl<'w> Follower<'w> {
 
         if let Some(copy) = self.copy.replace(tree.clone()) {
             judge.shared.tally.checked(NO_SILENT_GAP, 1);
+            let (copy, tree) = (leaves(&copy), leaves(&tree));
             if copy != tree {
                 let detail = format!("the feed gives {copy:?}, but the tree is {tree:?}");
                 return Err(Failure::correctness(NO_SILENT_GAP, detail).into());
@@ -153,6 +154,14 @@ impl<'w> Follower<'w> {
         }
         Ok(())
     }
+}
+
+/// Returns the files and the empty directories. A listing omits some of the other directories.
+fn leaves(tree: &TreeCopy) -> TreeCopy {
+    let is_parent = |path: &NameBytes| {
+        path.ends_with(b"/") && tree.keys().any(|other| other != path && other.starts_with(path))
+    };
+    tree.clone().into_iter().filter(|(path, _)| !is_parent(path)).collect()
 }
 
 /// The writer and both readers.

@@ -141,7 +141,7 @@ fn each_change_through_s3_or_a_command_gives_one_event() {
     assert_eq!(count(&format!("history feed-events --json --since {}", cursor.trim())), 9);
     assert_eq!(count("history feed-events/a"), 4);
     run("watch feed-events --since yesterday").fails(2, "specify a cursor");
-    run("history feed-events --since 00000000.1").fails(2, "not a cursor");
+    run("history feed-events --since 00000000.1").fails(6, "not a cursor");
     assert!(run("watches list").succeeds().stdout.contains("/feed-events/"));
     run("watches remove feed-events").succeeds();
 }

@@ -11,7 +11,14 @@ file = os.open(sys.argv[1], os.O_RDONLY | os.O_DIRECT)
 memory = random_memory(16 * BLOCK)
 os.kill(int(sys.argv[2]), signal.SIGSTOP)
 
-thread = threading.Thread(target=submit, args=(file, READ, memory))
+
+def queue_reads():
+    submit(file, READ, memory)
+    # The mount must see the thread in /proc, so wait for the reply to a later request.
+    os.fstatvfs(file)
+
+
+thread = threading.Thread(target=queue_reads)
 thread.start()
 thread.join()
 os.kill(os.getpid(), signal.SIGKILL)

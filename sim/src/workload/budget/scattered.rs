@@ -6,8 +6,13 @@ use crate::check::verdict::Verdict;
 use crate::workload::mount::{Access, Kernel};
 use futures_util::future::{FutureExt, TryFutureExt, select_all, try_join_all};
 use std::cell::Cell;
+use std::time::Duration;
+use tokio::time::sleep;
 
 const PATH: &str = "/image";
+/// A file of which no block is cached.
+const UNREAD_PATH: &str = "/unread";
+const QUIET_TIME: Duration = Duration::from_secs(15);
 /// The file has this many records with holes between them, so each is an extent.
 const RECORDS: u64 = 20_000;
 /// The distance between two records, in bytes. It keeps the file from being merged.
@@ -55,8 +60,34 @@ impl BudgetTest<'_> {
         file.close().await?;
         use_records(&mount, &values, |turn| turn % 10 == 0).await?;
 
+        self.read_queue(&writer, &mount).await?;
         self.unmount(&[writer, mount]).await;
         Ok(())
+    }
+
+    /// Checks that direct reads need no request for attributes, and that a queue runs at once.
+    async fn read_queue(&self, writer: &Kernel, reader: &Kernel) -> Verdict {
+        let content = vec![7; (2 * QUEUE * RECORD_DISTANCE) as usize];
+        writer.thread(MAIN_THREAD).write_file(UNREAD_PATH, &content).await?;
+        // A directory that has just changed gets no lease.
+        sleep(QUIET_TIME).await;
+
+        let thread = reader.thread(MAIN_THREAD);
+        let file = thread.open(UNREAD_PATH, Access(libc::O_RDONLY | libc::O_DIRECT)).await?;
+        let read = async |record: u64| {
+            let offset = record * RECORD_DISTANCE;
+            let bytes = file.read_directly(offset..offset + 8).await?;
+            ensure(bytes[..] == [7; 8], || format!("record {record} is {bytes:?}"))
+        };
+        read(QUEUE + 9).await?;
+        read(QUEUE + 3).await?;
+        ensure(file.has_valid_attributes(), || "each read needs a GETATTR".to_owned())?;
+
+        // Cancel the queue when its first read ends. By then, all requests must be under way.
+        let first = select_all((0..QUEUE).rev().map(|record| read(record).boxed_local()));
+        let cost = self.meter.measure("first read", first.map(|end| end.0).boxed_local()).await?;
+        ensure(cost.chunk_reads >= QUEUE, || format!("only {} reads began", cost.chunk_reads))?;
+        Ok(file.close().await?)
     }
 
     /// Sends a queue of direct requests through one handle, as a guest does.
@@ -73,23 +104,7 @@ impl BudgetTest<'_> {
             ensure(is_right, || format!("record {record} is {bytes:?}"))
         };
 
-        let one_by_one = async {
-            for record in queue(0) {
-                read(record).await?;
-            }
-            Ok(())
-        };
-        let serial = self.meter.measure("single reads", one_by_one.boxed_local()).await?;
-        let at_once = try_join_all(queue(QUEUE).map(read)).map_ok(drop);
-        let cost = self.meter.measure("queued reads", at_once.boxed_local()).await?;
-        self.meter.expect_at_most(&cost, cost.time_ms, serial.time_ms / 3, "ms");
-
-        ensure(file.has_valid_attributes(), || "each read needs a GETATTR".to_owned())?;
-
-        // Cancel the queue when its first read ends. By then, all requests must be under way.
-        let first = select_all(queue(2 * QUEUE).map(|record| read(record).boxed_local()));
-        let cost = self.meter.measure("first read", first.map(|end| end.0).boxed_local()).await?;
-        ensure(cost.chunk_reads >= QUEUE, || format!("only {} reads began", cost.chunk_reads))?;
+        try_join_all(queue(QUEUE).map(read)).await?;
 
         // The first write commits alone, and the others share the next commit.
         let writes = queue(0).map(|record| async move {

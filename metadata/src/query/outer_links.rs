@@ -102,26 +102,29 @@ fn has_links(view: &dyn StateReader, directory: InodeId) -> Result<bool, StateEr
 impl LinkSearch<'_> {
     /// Describes the file at the relative path `name`, if it has a name outside.
     ///
-    /// A file is reported only at the first of its links that is inside.
+    /// A file is reported once: at its first link if that is inside, or else at its lowest path.
     fn examine(&mut self, name: &[u8], id: InodeId) -> Result<Option<OuterLink>, StateError> {
         let record = inodes::referred(self.view, id)?;
         let Some(first) = record.first_link().filter(|_| record.links() > 1) else {
             return Ok(None);
         };
 
-        let is_counted = self.position(first.directory)?.is_inside;
-        let reported = if is_counted { Some(first.clone()) } else { self.further_link(id, true)? };
-        let Some(reported) = reported else { return Ok(None) };
+        let view = self.view;
+        let name = NameBytes::concat(&[&self.prefix, name]);
+        let path_of = |link: &Link| -> Result<NameBytes, StateError> {
+            Ok(NameBytes::concat(&[&past_file::prefix_of(view, link.directory)?, &link.component]))
+        };
 
-        let (parent, component) =
-            name.split_at(name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1));
-        let is_reported = reported.component[..] == *component
-            && path::directory_at(self.view, self.top, parent)? == Some(reported.directory);
-        if !is_reported || (is_counted && self.further_link(id, false)?.is_none()) {
+        let is_counted = self.position(first.directory)?.is_inside;
+        let is_reported = if is_counted {
+            path_of(first)? == name && self.has_further_link(id, |_, is_inside| Ok(!is_inside))?
+        } else {
+            !self.has_further_link(id, |link, is_inside| Ok(is_inside && path_of(link)? < name))?
+        };
+        if !is_reported {
             return Ok(None);
         }
 
-        let name = NameBytes::concat(&[&self.prefix, name]);
         Ok(Some(OuterLink {
             inode: id,
             name: FileName::new(name).map_err(|_| INODES.damaged(id))?,
@@ -132,16 +135,20 @@ impl LinkSearch<'_> {
         }))
     }
 
-    /// Returns the first of a file's further links that is inside the directory, or outside it.
-    fn further_link(&mut self, id: InodeId, is_inside: bool) -> Result<Option<Link>, StateError> {
+    /// Returns true if `matches` accepts a further link, given whether it is inside the directory.
+    fn has_further_link(
+        &mut self,
+        id: InodeId,
+        matches: impl Fn(&Link, bool) -> Result<bool, StateError>,
+    ) -> Result<bool, StateError> {
         let key = |directory| (id, InodeId(directory), NameBytes::default());
         let mut links = LINKS.range(key(0)..key(u64::MAX)).scan();
         while let Some(((_, directory, component), ())) = links.next(self.view)? {
-            if self.position(directory)?.is_inside == is_inside {
-                return Ok(Some(Link { directory, component }));
+            if matches(&Link { directory, component }, self.position(directory)?.is_inside)? {
+                return Ok(true);
             }
         }
-        Ok(None)
+        Ok(false)
     }
 
     /// Returns the nearest marked directory of each name outside that gives access to a file.

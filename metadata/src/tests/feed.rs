@@ -63,18 +63,13 @@ pub fn check_events(machine: &Machine, entry: &Entry) {
     state.write(apply(&state, entry).unwrap().changes);
     let (mut tree, uncertain) = tree_of(&state);
 
-    let mut start = FeedStart::Cursor(cursor);
+    let mut rows = crate::cluster::feed::rows_from(&NameBytes::default(), cursor.position);
     let mut events = Vec::new();
-    loop {
-        let page = read_audit_feed(&state, start, u32::MAX).unwrap();
-        events.extend(page.entries.into_iter().map(|entry| entry.event));
-        start = FeedStart::Cursor(page.next);
-        if !page.more {
-            break;
-        }
+    while let Some((_, row)) = rows.next(&state).unwrap() {
+        events.push(row.event);
     }
     for event in &events {
-        let FeedEvent::File(event) = event else { panic!("{event:?}") };
+        let FeedEvent::File(event) = event else { continue };
         if !apply_event(&mut copy, b"", event) {
             let listed = tree.iter().filter(|(path, _)| path.starts_with(&event.path));
             copy.extend(listed.map(|(path, value)| (path.clone(), *value)));

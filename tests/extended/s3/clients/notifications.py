@@ -57,7 +57,7 @@ assert json.loads(run(f"{aws} get-bucket-notification-configuration --bucket pic
 
 for wrong in [
     {"QueueArn": "arn:aws:sqs:::other"},
-    {"QueueArn": hook.url},
+    {"QueueArn": "https://example.org/hook"},
     {"Events": ["s3:ObjectAccessed:*"]},
     {"Filter": {"Key": {"FilterRules": rules + rules}}},
 ]:

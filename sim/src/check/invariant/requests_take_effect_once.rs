@@ -10,7 +10,8 @@
 //! The metadata drops replies when they are old or too numerous, and records the time up to which
 //! it has dropped them. The check ignores requests before that time, and changes to directories. It
 //! also ignores deletions in versioned buckets: they name a version, so repeating one has no
-//! effect, and lifecycle rules delete without a request.
+//! effect, and lifecycle rules delete without a request. The replay of a journal has no request
+//! either, so the end of a journal explains one revision of its file.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
@@ -20,7 +21,8 @@ use dfs_core::types::time::{ClusterTime, FileTime};
 use dfs_core::wire::metadata::{Committed, ListEntry, MovedName, ReferenceFate, RemovalReason};
 use dfs_metadata::Outcome;
 use dfs_metadata::inspect::{
-    BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem, VersionRecord,
+    BlobState, Counters, EntryTarget, InodeRecord, JournalPhase, RequestRecord, TrashItem,
+    VersionRecord,
 };
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +41,8 @@ pub(super) struct RequestsTakeEffectOnce {
     stored_blobs: BTreeMap<UploadNonce, BlobNumber>,
     /// The names of each file at the last check, each with its directory.
     names: BTreeMap<InodeId, Vec<(InodeId, NameBytes)>>,
+    /// The journals that had ended at the last check.
+    ended_journals: BTreeSet<BlobNumber>,
     /// The counters at the last check.
     counters: Counters,
 }
@@ -63,6 +67,8 @@ struct NewReplies {
     unnamed_versions: usize,
     /// The revisions that unfinished commits may have made, as copies of objects, before their own.
     copies: BTreeSet<Revision>,
+    /// The file of each journal that has ended, and that a replay may have changed.
+    replays: Vec<InodeId>,
 }
 
 impl NewReplies {
@@ -109,9 +115,28 @@ impl NewReplies {
 
         None
     }
+
+    /// Uses up the end of one of the file's journals. Returns false if there is none.
+    fn take_replay(&mut self, file: InodeId) -> bool {
+        let index = self.replays.iter().position(|replayed| *replayed == file);
+        index.map(|index| self.replays.swap_remove(index)).is_some()
+    }
 }
 
 impl RequestsTakeEffectOnce {
+    /// Records the journals that have ended, and returns the files of those that are new.
+    fn add_ended_journals(&mut self, tables: &StateTables) -> Vec<InodeId> {
+        let known = std::mem::take(&mut self.ended_journals);
+        let mut files = Vec::new();
+        for (number, journal) in &tables.journals {
+            if !matches!(journal.phase, JournalPhase::Open(_)) {
+                self.ended_journals.insert(*number);
+                files.extend((!known.contains(number)).then_some(journal.file));
+            }
+        }
+        files
+    }
+
     /// Records and returns the replies that the metadata newly stored for retries.
     ///
     /// Fails if an earlier reply changed or was dropped too soon, or if two requests had the same
@@ -218,7 +243,7 @@ impl RequestsTakeEffectOnce {
             let first = Revision { inode: version.id.inode, commit: version.record.created };
             let has_reply = self.causes.contains_key(&Effect::Commit(first))
                 || new_replies.copies.contains(&first);
-            if is_new(&first.commit) && !has_reply {
+            if is_new(&first.commit) && !has_reply && !new_replies.take_replay(first.inode) {
                 if new_replies.unnamed_versions == 0 {
                     return Err(format!(
                         "revision {first} exists, and there is no reply to its commit"
@@ -229,9 +254,13 @@ impl RequestsTakeEffectOnce {
 
             // The version's revisions are its current one, and the one before each edit.
             let commits = tables.changes_of(version.id).map(|change| change.before);
-            for commit in commits.chain([version.record.commit]).filter(is_new) {
+            let commits = BTreeSet::from_iter(commits.chain([version.record.commit]));
+            for commit in commits.into_iter().filter(is_new) {
                 let revision = Revision { inode: version.id.inode, commit };
-                if revision != first && !self.causes.contains_key(&Effect::Commit(revision)) {
+                if revision != first
+                    && !self.causes.contains_key(&Effect::Commit(revision))
+                    && !new_replies.take_replay(revision.inode)
+                {
                     return Err(format!(
                         "revision {revision} exists, and there is no reply to its commit"
                     ));
@@ -336,6 +365,7 @@ impl Invariant for RequestsTakeEffectOnce {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let tables = &*state.tables;
         let mut new_replies = self.add_replies(tables)?;
+        new_replies.replays = self.add_ended_journals(tables);
         // The metadata drops the replies from before `forgotten_before`. If that is later than the
         // last check, some were never seen.
         let has_all_replies = self.counters.time >= tables.counters.forgotten_before;

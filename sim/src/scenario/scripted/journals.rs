@@ -22,7 +22,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("journal-one-round", 1, 3, one_round)
             .shows("A journalled sync takes one round and no log entry, and its record is freed."),
         scripted("journal-seen", 1, 3, seen)
-            .shows("Another mount, S3, `du` and a snapshot see every journalled sync."),
+            .shows("Another mount, S3, `du` and a snapshot see every journalled sync.")
+            .with_gateways(),
         scripted("journal-own-changes", 1, 3, own_changes).shows(
             "A mount renames, links, truncates and removes a journalled file without a wait.",
         ),
@@ -199,12 +200,17 @@ async fn node_fails(stage: &Stage<'_>) {
 async fn fold_races(stage: &Stage<'_>) {
     let (mut database, nodes) = start(stage).await;
 
+    // The next fold is due in 400 ms, long before the leader gives up on the nodes.
+    stage.wait(milliseconds(1200)).await;
+    stage.commit_transactions(&mut database, 1).await;
+    stage.wait(milliseconds(600)).await;
+
     // The leader reads the revision, and reaches the nodes only after the mount has folded.
     for node in nodes {
         stage.mute(Leader, node).await;
     }
     stage.close_journal().await;
-    stage.wait(milliseconds(1200)).await;
+    stage.wait(milliseconds(600)).await;
     stage.commit_transactions(&mut database, 2).await;
     stage.inject(Unplug, HOLDER).await;
     stage.recover(Metadata(1)).await;
@@ -293,8 +299,9 @@ async fn recovery(stage: &Stage<'_>) {
     // The next records could refer to this directory, which the backup lacks.
     stage.execute(&mut database.program, [MakeDirectory("/d".into())]).await;
     stage.commit_transactions(&mut database, 2).await;
+
+    // A recovery reconnects the mount, so let it fold what it would otherwise store again.
     stage.wait(milliseconds(1200)).await;
-    stage.commit_transactions(&mut database, 2).await;
     stage.inject(Unplug, HOLDER).await;
 
     stage.recover_backup(Metadata(1), &backup).await;

@@ -84,7 +84,14 @@ pub fn push(
     tx.counters.feed.bytes += bytes;
     tx.put(FEEDS, directory.clone(), &feed);
 
-    if feed.bytes > FeedBounds::of(tx)?.bytes { trim(tx, &directory) } else { Ok(()) }
+    // When space gets scarce, a user's later feeds stop growing. So all feeds of one user cannot
+    // fill the other half, and a flood drops no rows of other trees.
+    let mut bounds = FeedBounds::of(tx)?;
+    if bounds.is_half_used {
+        let assured_bytes = bounds.bytes / (1 + 2 * feed.rank);
+        bounds.bytes = bounds.bytes.min(assured_bytes.max(feed.bytes - bytes));
+    }
+    if feed.bytes > bounds.bytes { trim(tx, &directory, &bounds) } else { Ok(()) }
 }
 
 /// Returns the space that an event takes.
@@ -96,10 +103,12 @@ pub fn row_bytes(directory: &[u8], row: &FeedRow, moved_files: Option<&MovedFile
 pub struct FeedBounds {
     bytes: u64,
     age: Duration,
+    /// True if the feeds take over half of the space for all of them.
+    is_half_used: bool,
 }
 
 impl FeedBounds {
-    /// Reads the bounds. A flood can take only its own feed's rows, and others' beyond their share.
+    /// Reads the bounds. If several users have used up all space, the feeds get equal shares.
     pub fn of(tx: &Transaction<'_>) -> Result<FeedBounds, StateError> {
         let settings = CLUSTER.get(&tx.state, ())?.map_or_default(|record| record.settings);
         let feed_bytes = settings.feed_max_mib << 20;
@@ -108,7 +117,8 @@ impl FeedBounds {
         let totals = tx.counters.feed.0;
         let shares = if totals.bytes > total_bytes { totals.watched.max(1) } else { 1 };
         let bytes = feed_bytes.min(total_bytes / shares);
-        Ok(FeedBounds { bytes, age: Duration::from_millis(settings.feed_kept_ms) })
+        let is_half_used = totals.bytes > total_bytes / 2;
+        Ok(FeedBounds { bytes, is_half_used, age: Duration::from_millis(settings.feed_kept_ms) })
     }
 
     /// Returns true if a feed must drop its oldest row.
@@ -127,9 +137,12 @@ impl FeedBounds {
 }
 
 /// Drops a batch of the rows that a feed no longer keeps, and then an unwatched feed itself.
-pub fn trim(tx: &mut Transaction<'_>, directory: &NameBytes) -> Result<(), StateError> {
+pub fn trim(
+    tx: &mut Transaction<'_>,
+    directory: &NameBytes,
+    bounds: &FeedBounds,
+) -> Result<(), StateError> {
     let Some(mut feed) = FEEDS.get(&tx.state, directory.clone())? else { return Ok(()) };
-    let bounds = FeedBounds::of(tx)?;
     let mut rows = rows_from(directory, feed.stored_from);
 
     for _ in 0..DROPPED_EVENTS_MAX {

@@ -11,7 +11,9 @@ use crate::state::{ENTRIES, INODES, KEPT_VERSIONS, OPEN_WRITES, Transaction};
 use crate::table::{StateError, StateReader};
 use crate::tree::versioning;
 use dfs_core::model::ChangeKind::{AttributesChanged, Created, Deleted, Renamed, VersionDeleted};
-use dfs_core::model::{ChangeCause, ChangeKind, Commit, CommitMode, CommitTarget, ObjectVersion};
+use dfs_core::model::{
+    ChangeCause, ChangeKind, Commit, CommitMode, CommitTarget, FeedItem, ObjectVersion,
+};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::NameBytes;
 use std::cmp::Reverse;
@@ -147,7 +149,11 @@ impl ChangedNames {
         let mut changes = Vec::new();
         for (from, name) in &self.moved {
             let files = u64::try_from(usage::of_tree(view, name.id)?.files).unwrap_or(0);
-            let item = describe(name.id, &name.record, files);
+            let mut item = describe(name.id, &name.record, files);
+            if let FeedItem::File(file) = &mut item {
+                // Its writer's event is yet to come.
+                file.is_unfinished |= OPEN_WRITES.contains(view, name.id)?;
+            }
             let change =
                 |kind, cause, place: &Place| PathChange::new(kind, cause, place.clone(), item);
 

@@ -52,7 +52,10 @@ pub fn expire(tx: &mut Transaction<'_>, command: &ExpireFeeds) -> Result<(), Met
                 }
             }
         }
-        ExpireFeeds::Rows(directory) => feed::trim(tx, directory)?,
+        ExpireFeeds::Rows(directory) => {
+            let bounds = FeedBounds::of(tx)?;
+            feed::trim(tx, directory, &bounds)?;
+        }
     }
     Ok(())
 }

@@ -130,7 +130,8 @@ fn start(
     let watch = tx.get(WATCHES, key.clone())?;
     if watch.is_none() {
         let (user, directory, kind) = &key;
-        if !user.is_empty() && count(&tx.state, user, *kind)? >= WATCHES_MAX {
+        let kinds = if user.is_empty() { Vec::new() } else { kinds_of(&tx.state, user)? };
+        if kinds.iter().filter(|other| *other == kind).count() >= WATCHES_MAX {
             return Err(Refusal::Feed(FeedRefusal::TooManyWatches).into());
         }
 
@@ -140,10 +141,17 @@ fn start(
             tx.draw_commit();
             let first = tx.counters.next_commit;
             let stored_from = if feed.bytes == 0 { first } else { feed.stored_from };
-            feed = FeedRecord { first, since: tx.request.received, stored_from, ..feed };
+            feed = FeedRecord {
+                first,
+                since: tx.request.received,
+                stored_from,
+                rank: u64::MAX,
+                ..feed
+            };
             tx.counters.feed.watched += 1;
         }
         feed.watches += 1;
+        feed.rank = feed.rank.min(kinds.len() as u64);
         tx.put(FEEDS, directory.clone(), &feed);
     }
 
@@ -172,9 +180,10 @@ fn first_key(user: &str) -> WatchKey {
     (user.to_owned(), NameBytes::default(), WatchKind::Temporary)
 }
 
-fn count(view: &dyn StateReader, user: &str, kind: WatchKind) -> Result<usize, StateError> {
+/// Returns the kind of each watch of a user.
+fn kinds_of(view: &dyn StateReader, user: &str) -> Result<Vec<WatchKind>, StateError> {
     let keys = WATCHES.range(first_key(user)..).keys(view, 2 * WATCHES_MAX)?;
-    Ok(keys.iter().filter(|key| key.0 == user && key.2 == kind).count())
+    Ok(keys.iter().filter(|key| key.0 == user).map(|key| key.2).collect())
 }
 
 /// Returns one page of the lasting watches that the caller may remove.

@@ -134,6 +134,7 @@ pub fn handle_write(
     let now = tx.counters.time;
     let write = OpenWrite {
         by: tx.request.initiator(),
+        mount: tx.request.mount,
         is_new: change == FileWrite::Creation || earlier.as_ref().is_some_and(|write| write.is_new),
         has_changed: true,
         announced_at: earlier.map_or(now, |write| write.announced_at),
@@ -144,16 +145,19 @@ pub fn handle_write(
 
 /// Handles a command that has taken a name from a file.
 ///
-/// A finished file gets its event first, under the old name. Its `close` may be on the way.
+/// If the writer's own mount does so, a finished file gets its event first, because its `close` may
+/// be on the way. Anybody else may be cleaning up after a dead writer.
 pub fn handle_removal(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
     let Some(write) = OPEN_WRITES.get(&tx.state, id)? else { return Ok(()) };
+    let is_own = write.by.user == tx.request.user
+        && write.mount.is_some_and(|mount| tx.request.mount == Some(mount));
+    let has_name = inodes::get(&tx.state, id)?.is_some_and(|record| record.links() > 0);
 
-    match NamedInode::read(tx.state.base(), id)? {
-        Some(file) if file.record.unfinished.is_none() => {
-            file.advance(tx, write, WriterState::Closed, ChangeCause::Request)
-        }
-        _ if inodes::get(&tx.state, id)?.is_some_and(|record| record.links() > 0) => Ok(()),
-        _ => set(tx, id, None),
+    match NamedInode::read(tx.state.base(), id)?.filter(|file| file.record.unfinished.is_none()) {
+        Some(file) if is_own => file.advance(tx, write, WriterState::Closed, ChangeCause::Request),
+        _ if has_name => Ok(()),
+        Some(file) => file.advance(tx, write, WriterState::Interrupted, ChangeCause::Request),
+        None => set(tx, id, None),
     }
 }
 

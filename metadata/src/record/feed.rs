@@ -2,7 +2,7 @@
 
 use super::MarkedDirectories;
 use dfs_core::model::{FeedEvent, Initiator};
-use dfs_core::types::id::CommitNumber;
+use dfs_core::types::id::{CommitNumber, MountId};
 use dfs_core::types::time::{ClusterTime, Timestamp, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +47,8 @@ pub struct FeedRecord {
     pub stored_from: CommitNumber,
     /// The size of the rows in bytes.
     pub bytes: u64,
+    /// How many other watches its user had when it began. The lowest counts; the cluster has 0.
+    pub rank: u64,
 }
 
 /// An event in a feed.
@@ -76,6 +78,8 @@ impl FeedRow {
 pub struct OpenWrite {
     /// The latest writer.
     pub by: Initiator,
+    /// Its mount.
+    pub mount: Option<MountId>,
     /// True if the writer has created the file.
     pub is_new: bool,
     /// True if the file has changed since the last event about it.

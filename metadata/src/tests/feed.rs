@@ -140,7 +140,7 @@ impl Machine {
     }
 
     fn move_name(&mut self, from: &str, to: &str) {
-        self.once(move_of(from, to)).unwrap();
+        self.once(MoveName { replaces: true, ..move_of(from, to) }).unwrap();
     }
 
     /// Sends a commit as a shared mount does, for a program with the uid 1000.
@@ -228,6 +228,23 @@ fn a_file_is_reported_when_its_writer_is_done_or_dead() {
     machine.expire_feeds_after(WRITER_SILENCE_MAX);
     assert_eq!(reader.lines(&mut machine), ["interrupted b", "interrupted c"]);
     assert_eq!(machine.row_count(OPEN_WRITES.number()), 0);
+}
+
+#[test]
+fn a_file_that_somebody_else_takes_from_its_writer_is_not_reported_as_created() {
+    let mut machine = Machine::checked();
+    let mut reader = Reader::lasting(&mut machine, "");
+    for text in ["a", "b"] {
+        machine.send_for(WriterState::Open, new_file(text, Expect::Absent, 10));
+    }
+
+    machine.remove("a");
+    machine.move_name("b", "c");
+    machine.expire_feeds_after(WRITER_SILENCE_MAX);
+    assert_eq!(
+        reader.lines(&mut machine),
+        ["interrupted a", "deleted a", "renamed b to c", "interrupted c"]
+    );
 }
 
 #[test]
@@ -324,19 +341,30 @@ fn a_flood_drops_only_the_rows_of_its_own_tree() {
     let mut machine = Machine::with_nodes(3);
     machine.once(ChangeSettings { changes: vec!["feed_max_mib=1".parse().unwrap()] }).unwrap();
     let mut quiet = Reader::lasting(&mut machine, "quiet/");
-    let mut flooded = Reader::lasting(&mut machine, "flood/");
-    machine.add_file("quiet/a");
+    let long_name = vec!["x".repeat(200); 4].join("/");
+    let churn = |machine: &mut Machine, directory: &str, renames| {
+        let text = |index| format!("{directory}{long_name}/{index}");
+        machine.add_file(&text(0));
+        (0..renames).for_each(|index| machine.move_name(&text(index), &text(index + 1)));
+    };
+    churn(&mut machine, "quiet/", 500);
 
-    let directory = format!("flood/{}", vec!["x".repeat(200); 4].join("/"));
-    machine.add_file(&format!("{directory}/0"));
-    for index in 0..700 {
-        machine.move_name(&format!("{directory}/{index}"), &format!("{directory}/{}", index + 1));
+    // Nested watches store each change twenty times.
+    machine.share("flood", "mallory", "list,manage");
+    for depth in 0..20 {
+        let directory = format!("flood/{}", "d/".repeat(depth)).as_str().into();
+        machine.as_user("mallory", |machine| machine.once(AddWatch { directory })).unwrap();
     }
+    let mut flooded = Reader::new(ADMIN, "flood/", FeedStart::Now);
+    flooded.lines(&mut machine);
+    churn(&mut machine, &format!("flood/{}", "d/".repeat(20)), 700);
+    machine.add_file("quiet/a");
+    machine.expire_feeds_after(std::time::Duration::ZERO);
 
     consistency::check(&machine.state);
-    assert!(counters(&machine.state).unwrap().feed.bytes < (1 << 20) + 1000);
+    assert!(counters(&machine.state).unwrap().feed.bytes < 8 << 20);
     assert_eq!(flooded.lines(&mut machine)[0], "Gap(Unrecorded)");
-    assert_eq!(quiet.lines(&mut machine), ["created quiet/", "created quiet/a"]);
+    assert_eq!(quiet.lines(&mut machine)[0], "created quiet/");
 }
 
 #[test]

@@ -13,13 +13,15 @@ mod revision;
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::{NewestState, StateTables};
-use dfs_core::limit::RESERVED_INODES;
+use dfs_core::limit::{JOURNAL_NUMBERS, RESERVED_INODES};
 use dfs_core::types::checksum::Digest;
 use dfs_core::types::id::{BlobNumber, ChunkId, CommitNumber, Epoch, GroupIndex, InodeId, NodeId};
 use dfs_core::types::time::FileTime;
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::metadata::FileType;
-use dfs_metadata::inspect::{BlobRecord, BlobState, Counters, InodeRecord, InodeReservation};
+use dfs_metadata::inspect::{
+    BlobRecord, BlobState, Counters, InodeRecord, InodeReservation, JournalPhase,
+};
 use revision::RevisionHistory;
 use std::collections::BTreeMap;
 
@@ -29,6 +31,8 @@ pub(super) struct VersionsAreImmutable {
     counters: Counters,
     /// Every blob that has ever existed.
     blobs: BTreeMap<BlobNumber, KnownBlob>,
+    /// The first blob numbers of the journals that were open at the last check.
+    open_journals: Vec<BlobNumber>,
     /// The inodes at the last check.
     inodes: BTreeMap<InodeId, KnownInode>,
     /// The reservations of inode ids at the last check.
@@ -154,11 +158,20 @@ impl VersionsAreImmutable {
                 }
                 // A small blob gets a number that a leader reserved earlier.
                 None if new_numbers.contains(blob) || self.counters.is_reserved(*blob) => {}
+                // A replay makes blobs of a journal's records.
+                None if self
+                    .open_journals
+                    .iter()
+                    .any(|first| (first.0..first.0 + JOURNAL_NUMBERS).contains(&blob.0)) => {}
                 None => {
                     return Err(format!("blob {blob} is new, but new numbers are {new_numbers:?}"));
                 }
             }
         }
+
+        let journals = tables.journals.iter();
+        let open = journals.filter(|(_, journal)| matches!(journal.phase, JournalPhase::Open(_)));
+        self.open_journals = open.map(|(number, _)| *number).collect();
 
         // Remember removed blobs as freed, so that their reappearance is detected.
         for (_, removed_blob) in

@@ -8,6 +8,11 @@ use dfs_metadata::MountOrigin;
 use dfs_metadata::lease::Contender;
 use dfs_transport::exchange::Probe;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long one attempt waits for delegations. A journal can last until its storage nodes return.
+const DELEGATION_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Limits the number of requests that wait for holders.
 pub trait WaitAdmission: Send + Sync {
@@ -87,9 +92,9 @@ impl WaitPolicy {
         }
 
         self.begin_wait()?;
-        leases
-            .wait_for_ends(conflicts.iter().map(|conflict| conflict.delegation).collect())
-            .await?;
+        let delegations = conflicts.iter().map(|conflict| conflict.delegation).collect();
+        let ends = timeout(DELEGATION_WAIT_MAX, leases.wait_for_ends(delegations));
+        ends.await.map_err(|_| Refusal::Unavailable)??;
 
         // Waiting requests resume in any order, so a cancelled change could undo its successor.
         if self.request.as_ref().is_some_and(|request| request.exchange.is_abandoned()) {

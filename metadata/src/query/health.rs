@@ -1,4 +1,6 @@
 //! Answers queries about the cluster's events and replicas.
+//!
+//! Counts of replicas wait for no journal, because they must work while its nodes are down.
 
 use crate::access::Access;
 use crate::cluster::event;
@@ -6,7 +8,7 @@ use crate::repair::DegradedBlobs;
 use crate::replica::assessment::Assessment;
 use crate::replica::census::CensusView;
 use crate::replica::copy_count;
-use crate::table::MetadataError;
+use crate::table::{MetadataError, ReadScope};
 use dfs_core::format::FormatLevel;
 use dfs_core::model::{Event, FileTarget, NodeMode, Right};
 use dfs_core::placement::location::Domains;
@@ -52,6 +54,7 @@ pub fn count_copies(
     live: &BTreeMap<NodeId, (NodeMode, Domains)>,
 ) -> Result<CountedCopies, MetadataError> {
     access.require_observer()?;
+    access.view.note_scope(ReadScope::NoLiveFiles);
     copy_count::count_copies(access.view, &access.requester, request, live)
 }
 
@@ -66,6 +69,7 @@ pub fn assess_copies(
     live: &copy_count::LiveNodes,
 ) -> Result<AssessedCopies, MetadataError> {
     access.require_observer()?;
+    access.view.note_scope(ReadScope::NoLiveFiles);
     Ok(Assessment { view: access.view, requester: &access.requester, census, live, request }
         .page()?)
 }
@@ -79,5 +83,6 @@ pub fn degraded_files(
     degraded: &DegradedBlobs,
 ) -> Result<DegradedFiles, MetadataError> {
     access.require_observer()?;
+    access.view.note_scope(ReadScope::NoLiveFiles);
     Ok(copy_count::degraded_files(access.view, &access.requester, degraded)?)
 }

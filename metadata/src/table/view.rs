@@ -49,7 +49,7 @@ pub trait StateReader {
 pub enum ReadScope {
     /// Any change at or below this directory. The reply shows its usage, trash or differences.
     Tree(InodeId),
-    /// None at all. The reply shows a snapshot, or denies access.
+    /// None at all. The reply shows a snapshot or replicas, or denies access.
     NoLiveFiles,
 }
 

@@ -21,6 +21,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PAGE: usize = 256;
 /// Maximum number of replays that run at once.
 const PARALLEL_REPLAYS: usize = 32;
+/// A journal is reported as waiting once the log has refused its replay so often.
+const REJECTIONS_MAX: u32 = 3;
 
 /// Looks after the journals in each term of this node.
 pub(super) async fn watch(node: MetadataParts) -> ! {
@@ -42,6 +44,7 @@ async fn replay_overdue(node: &MetadataParts, leases: &TermLeases) -> Result<!, 
     let mut replays = FuturesUnordered::new();
     let mut running = BTreeSet::new();
     let mut retries = BTreeMap::<BlobNumber, Instant>::new();
+    let mut rejections = BTreeMap::<BlobNumber, u32>::new();
     let mut waiting = BTreeMap::<BlobNumber, WaitingJournal>::new();
 
     loop {
@@ -49,6 +52,7 @@ async fn replay_overdue(node: &MetadataParts, leases: &TermLeases) -> Result<!, 
             .with_delegations(|table, _, now| (table.overdue_journals(now), !table.is_idle()))?;
         let numbers = BTreeSet::from_iter(overdue.iter().map(|journal| journal.number));
         retries.retain(|number, _| numbers.contains(number));
+        rejections.retain(|number, _| numbers.contains(number));
         waiting.retain(|number, _| numbers.contains(number));
         *node.waiting_journals.lock() = waiting.values().cloned().collect();
 
@@ -69,6 +73,14 @@ async fn replay_overdue(node: &MetadataParts, leases: &TermLeases) -> Result<!, 
                 match outcome {
                     Ok(()) => {}
                     Err(ReplayError::Waiting(journal)) => drop(waiting.insert(number, journal)),
+                    Err(ReplayError::Rejected(journal, refusal)) => {
+                        let count = rejections.entry(number).or_default();
+                        *count = count.saturating_add(1);
+                        if *count == REJECTIONS_MAX {
+                            tracing::warn!(journal = %number, %refusal, "cannot replay a journal");
+                            waiting.insert(number, journal);
+                        }
+                    }
                     Err(ReplayError::Refused(refusal)) => {
                         tracing::debug!(journal = %number, %refusal, "failed to replay a journal");
                     }

@@ -38,6 +38,8 @@ const PARALLEL_COPIES: usize = 16;
 pub(super) enum ReplayError {
     /// The replay needs storage nodes, or else an operator.
     Waiting(WaitingJournal),
+    /// The log has refused the replay of this journal.
+    Rejected(WaitingJournal, Refusal),
     Refused(Refusal),
 }
 
@@ -117,7 +119,11 @@ pub(super) async fn replay(
             node.raft.write(command_for(number, &target, &nothing)).await?;
         }
         Err(Refusal::TooManyExtents { .. } | Refusal::TooLarge) => return Err(waiting(Vec::new())),
-        outcome => outcome?,
+        Err(refusal) => {
+            let journal = WaitingJournal { journal: number, file, nodes: Vec::new() };
+            return Err(ReplayError::Rejected(journal, refusal));
+        }
+        Ok(()) => {}
     }
 
     let records = replay.records.len();

@@ -9,6 +9,7 @@ use dfs_core::placement::erasure::SpreadShortage;
 use dfs_core::types::id::NodeName;
 use dfs_core::types::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{FileAtRisk, Health, NodeMode};
+use dfs_core::wire::problem::ProblemKind;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -32,6 +33,9 @@ pub enum PrecautionError {
         /// The chunks that would be lost.
         copies: LastCopies,
     },
+    /// The node to remove could hold the only records of a journal that waits for its replay.
+    #[error("a journal is waiting, and {0} may have the only copy of its synced writes")]
+    JournalsWaiting(NodeName),
     /// Some replicas of each chunk would share a zone.
     #[error("{copies} copies cannot be placed in different zones: the cluster has only {zones}")]
     TooFewZones {
@@ -79,8 +83,12 @@ impl Admin<'_> {
         node: NodeName,
         force: bool,
     ) -> Result<Option<LastCopies>, PrecautionError> {
-        if may_hold_unrecorded(&self.storage_node(node).await?, &self.status().await?) {
+        let (info, status) = (self.storage_node(node).await?, self.status().await?);
+        if may_hold_unrecorded(&info, &status) {
             return Err(PrecautionError::NotDrained(node));
+        }
+        if !force && status.has(ProblemKind::JournalsWaiting) {
+            return Err(PrecautionError::JournalsWaiting(node));
         }
 
         // Count the replicas as if the node were already gone, and keep one affected file as an

@@ -44,6 +44,11 @@ impl From<PrecautionError> for Failure {
                 "--force",
                 "fsck"
             )),
+            PrecautionError::JournalsWaiting(_) => refusal.hint(advice!(
+                "start the nodes that {} names, or risk these writes with {:#}",
+                "status",
+                "--force"
+            )),
             PrecautionError::TooFewZones { .. } => refusal.hint(advice!(
                 "add a zone, or use {:#}; the failure of one zone would then destroy several \
                  copies of a chunk",

@@ -106,7 +106,7 @@ impl BudgetTest<'_> {
 
         try_join_all(queue(QUEUE).map(read)).await?;
 
-        // The first write commits alone, and the others share the next commit.
+        // A journal needs no commit. Without one, all writes after the first share a commit.
         let writes = queue(0).map(|record| async move {
             values[record as usize].set(0);
             Verdict::Ok(file.write(record * RECORD_DISTANCE, &[0; 8]).await?)
@@ -114,7 +114,7 @@ impl BudgetTest<'_> {
         let at_once = try_join_all(writes).map_ok(drop);
         let cost = self.meter.measure("queued synced writes", at_once.boxed_local()).await?;
         let commits = cost.count("commit") + cost.count("change_batch");
-        ensure((1..=2).contains(&commits), || format!("{commits} commits in {cost}"))?;
+        self.meter.expect_at_most(&cost, commits, 2, "commits");
         Ok(open_file.close().await?)
     }
 }

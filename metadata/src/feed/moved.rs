@@ -5,7 +5,7 @@
 
 use crate::inode::inodes;
 use crate::record::InodeRecord;
-use crate::state::MOVED_FILES;
+use crate::state::{MOVED_FILES, OPEN_WRITES};
 use crate::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::tree::listing::TreeWalk;
 use crate::tree::{object, path, versioning};
@@ -76,7 +76,9 @@ impl MovedTree {
 
             let record = inodes::referred(view, id)?;
             match (describe(id, &record, 0), self.predates(&record)) {
-                (FeedItem::File(file), true) => {
+                (FeedItem::File(mut file), true) => {
+                    // Its close will have an event.
+                    file.is_unfinished |= OPEN_WRITES.contains(view, id)?;
                     page.files.push((name.clone(), file));
                     progress.found += 1;
                 }

@@ -266,6 +266,10 @@ impl Entry {
             exclusion::settle(tx)?;
         }
 
+        if let Command::RemoveUser(removal) = &self.command {
+            crate::notification::rule::remove_of_user(tx, &removal.name)?;
+        }
+
         self.command.audit(tx)?;
         if let Some(events) = events {
             for decision in events.decisions(&outcome) {

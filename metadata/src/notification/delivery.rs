@@ -202,21 +202,24 @@ impl PageBuilder<'_> {
             _ => return Ok(None),
         };
 
-        let (file, has_files) = match change.item {
-            Some(FeedItem::File(file)) => (Some(file), false),
-            Some(FeedItem::Directory { files, .. }) => (None, files > 0),
-            None => (None, false),
+        let file = match change.item {
+            Some(FeedItem::File(file)) => Some(file),
+            Some(FeedItem::Directory { files: 0, .. }) => return Ok(None),
+            Some(FeedItem::Directory { .. }) => return self.add_moved(entry, change, rules, moved),
+            None => None,
         };
-        // A directory is an object only if somebody has created it explicitly.
-        let is_implicit =
-            matches!(change.item, Some(FeedItem::Directory { is_explicit: false, .. }));
-        if !is_implicit && moved == MoveProgress::default() {
-            self.add_object(entry, change, rules, b"", file)?;
-        }
-        if !has_files {
-            return Ok(None);
-        }
+        self.add_object(entry, change, rules, b"", file)?;
+        Ok(None)
+    }
 
+    /// Adds the events of the next files in a moved directory. Directories have none of their own.
+    fn add_moved(
+        &mut self,
+        entry: &FeedEntry,
+        change: &FileEvent,
+        rules: &[Arc<Notification>],
+        moved: MoveProgress,
+    ) -> Result<Option<MoveProgress>, MetadataError> {
         let listed = list_moved_files(self.view, self.directory, entry, moved)?;
         for (name, file) in listed.files {
             self.add_object(entry, change, rules, &name, Some(file))?;

@@ -131,6 +131,21 @@ pub fn edit(
     Ok(())
 }
 
+/// Removes the notifications of a removed user, whose events would otherwise wait for ever.
+pub fn remove_of_user(tx: &mut Transaction<'_>, user: &str) -> Result<(), MetadataError> {
+    if tx.counters.feed.watched == 0 {
+        return Ok(());
+    }
+
+    let mut rows = NOTIFICATIONS.range(..).scan();
+    while let Some((key, record)) = rows.next(&tx.state)? {
+        if record.0.iter().any(|(_, owner)| owner.name() == user) {
+            edit(tx, &key, |record| record.0.retain(|(_, owner)| owner.name() != user))?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns the notifications of a directory that the caller may manage, if it has any.
 ///
 /// # Errors

@@ -573,6 +573,15 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         Reported::TargetLags(name, progress) => {
             let behind = format!("the target {name} is {} behind", span(progress.lag));
             match &progress.fault {
+                Some(fault @ dfs_core::wire::metadata::DeliveryFault::Owner(_)) => (
+                    format!("{behind}: {fault}"),
+                    advise(advice!(
+                        "give the right back, or use {} or {} on that user's directories; list them",
+                        "notify on",
+                        "notify off"
+                    ))
+                    .run("notify list"),
+                ),
                 Some(fault) => (
                     format!("{behind}: {fault}"),
                     advise(advice!(

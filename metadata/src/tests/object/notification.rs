@@ -226,6 +226,8 @@ fn the_events_of_several_owners_are_in_one_order_and_wait_for_lost_rights() {
     let mut revoked = machine.clone();
     revoked.revoke("in", Principal::User("alice".into())).unwrap();
     assert_eq!(revoked.deliver(), Err("alice".to_owned()));
+    revoked.once(RemoveUser { name: "alice".into() }).unwrap();
+    assert_eq!(revoked.deliver().unwrap(), ["all ObjectCreated:Put in/a"; 2]);
 
     assert_eq!(
         machine.deliver().unwrap(),

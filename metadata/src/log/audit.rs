@@ -39,6 +39,8 @@ impl Command {
                 }
             }
             Command::ChangeNotifications(change) => Some(rule::key_of(change.directory.as_ref())),
+            Command::AddWatch(watch) => Some(watch.directory.clone()),
+            Command::RemoveWatch(watch) => Some(watch.directory.clone()),
             Command::AcceptBucket(_)
             | Command::ClearHome(_)
             | Command::ConfirmRecovery(_)

@@ -499,13 +499,17 @@ commands! {
         { files } "report the writers of {} files", files.len();
     repeatable ExpireFeeds     => (),              crate::feed::expiry::expire;
     once       SetTarget       => bool,            target::set;
-        { settings } "set up the target {:?} for {:?}", settings.name, settings.users;
+        { settings } "set up the target {:?} for [{}]", settings.name,
+        Vec::from_iter(settings.users.iter().map(ToString::to_string)).join(", ");
     once       RemoveTarget    => Option<u64>,     target::remove;
         { name } "remove the target {name:?}";
     once       ChangeNotifications => (),          rule::change;
-        { removed, added } "replace {} with {:?}",
+        { removed, added } "replace {} with [{}]",
         removed.as_ref().map_or("all notifications".into(), |id| format!("the notification {id:?}")),
-        Vec::from_iter(added.iter().map(|new| format!("{} to {}", new.id, new.target())));
+        Vec::from_iter(added.iter().map(|new| {
+            let paths = format!("{}*{}", new.prefix, new.suffix);
+            format!("{:?}: {:?} of {paths:?} to {:?}", new.id, new.events.join(" "), new.target())
+        })).join(", ");
     repeatable RecordDelivery  => (),              delivery::record;
     once       GrantJournal    => Option<JournalRecord>, journal::grant, with_caller;
         { file, nodes } "grant the journal of inode {file} on {nodes:?}";

@@ -47,6 +47,8 @@ pub struct HttpsClient {
     authorities: Vec<Vec<u8>>,
     /// True if URLs may begin with `http://`.
     pub allows_http: bool,
+    /// True if a response may have an empty body in place of one that is too long or breaks off.
+    pub needs_only_status: bool,
     idle: Mutex<Vec<Connection>>,
     /// Held during a DNS lookup.
     lookup: Arc<tokio::sync::Mutex<()>>,
@@ -68,6 +70,7 @@ impl HttpsClient {
         HttpsClient {
             authorities,
             allows_http: false,
+            needs_only_status: false,
             idle: Mutex::default(),
             lookup: Arc::default(),
         }
@@ -161,17 +164,20 @@ impl HttpsClient {
         let exchange = async {
             sender.ready().await?;
             let (head, body) = sender.send_request(request.map(Full::new)).await?.into_parts();
-            let body = Limited::new(body, BODY_BYTES_MAX).collect().await?;
-            Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Response::from_parts(
-                head,
-                body.to_bytes(),
-            ))
+            Ok::<_, hyper::Error>((head, Limited::new(body, BODY_BYTES_MAX).collect().await))
         };
 
-        let response = tokio::select! {
+        let (head, body) = tokio::select! {
             biased;
             never = driver => never,
             result = exchange => result.map_err(io::Error::other)?,
+        };
+        let response = match body {
+            Ok(body) => Response::from_parts(head, body.to_bytes()),
+            Err(_) if self.needs_only_status => {
+                return Ok(Response::from_parts(head, Bytes::new()));
+            }
+            Err(error) => return Err(io::Error::other(error)),
         };
         self.idle.lock().push(Connection { used_at: Instant::now(), ..connection });
         Ok(response)

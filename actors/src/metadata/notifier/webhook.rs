@@ -47,6 +47,7 @@ impl Webhook {
     pub(crate) fn new(node: &MetadataParts, target: OpenTarget, channel: Channel) -> Webhook {
         let mut client = HttpsClient::new(target.settings.authorities.clone());
         client.allows_http = target.settings.allows_http;
+        client.needs_only_status = true;
         let world = node.endpoint.world().clone();
         Webhook {
             target,

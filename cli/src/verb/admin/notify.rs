@@ -313,12 +313,18 @@ impl OnArgs {
         }];
         let change = ChangeNotifications {
             directory: self.directory.name.clone(),
-            removed: Some(id),
+            removed: Some(id.clone()),
             added,
         };
 
         cluster.of([&self.directory])?.run(async |_, client| {
+            let found = client.notifications().of(change.directory.clone()).await?;
             client.notifications().change(&change).await?;
+
+            let mut before = found.iter().flat_map(|found| &found.notifications);
+            if before.any(|(old, _)| old.id == id && *old != change.added[0]) {
+                note(advice!("replaced the notification {id:?}; to keep both, use {}", "--id"));
+            }
             note(format_args!("changes in {} go to {name}", self.directory));
             Ok(())
         })

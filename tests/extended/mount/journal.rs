@@ -36,8 +36,9 @@ fn survive(cluster: &Arc<Cluster>, faults: impl FnOnce(&dyn Fn()), last_victims:
         rustix::process::kill_process(process, Signal::KILL).unwrap();
     }
     wait_for_exit(writers);
-    for node in last_victims {
-        cluster.launcher(&["restart", node]).succeeds();
+    // `restart` would wait for a leader before the second metadata node has started.
+    if !last_victims.is_empty() {
+        cluster.launcher(&["up", "-d"]).succeeds();
     }
 
     for name in ["db", "db-wal", "image"] {

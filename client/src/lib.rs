@@ -113,7 +113,7 @@ pub use files::transfer::memory::{MemoryPool, TransferMemory};
 pub use files::transfer::progress::{AlreadyStored, Progress};
 pub use files::transfer::upload::{ParentCheck, Resume, StageRequest, UploadRequest};
 pub use files::tree::Tree;
-pub use files::tree::feed::FeedReader;
+pub use files::tree::feed::{Feed, FeedReader};
 pub use files::tree::listing::{ListedName, Listing, SnapshotCheck};
 pub use files::tree::snapshot::{SnapshotError, Snapshots};
 pub use files::tree::snapshot_usage::SnapshotUsage;

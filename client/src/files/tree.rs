@@ -50,6 +50,12 @@ impl Tree {
         Tree { client, operation: None, session: None, subqueue: None, program: Program::default() }
     }
 
+    /// Returns the operations on the feed of changes.
+    #[must_use]
+    pub fn feed(&self) -> feed::Feed<'_> {
+        feed::Feed { tree: self }
+    }
+
     /// Returns a tree whose changes all belong to one operation.
     ///
     /// [`crate::Trash::restore_all`] restores everything that one operation has removed.

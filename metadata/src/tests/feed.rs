@@ -134,35 +134,33 @@ impl Reader {
     }
 }
 
-impl Machine {
-    fn add_file(&mut self, text: &str) -> FileInfo {
-        self.send(new_file(text, Expect::Any, 10)).unwrap()
-    }
+fn add_file(machine: &mut Machine, text: &str) -> FileInfo {
+    machine.send(new_file(text, Expect::Any, 10)).unwrap()
+}
 
-    fn move_name(&mut self, from: &str, to: &str) {
-        self.once(MoveName { replaces: true, ..move_of(from, to) }).unwrap();
-    }
+fn move_name(machine: &mut Machine, from: &str, to: &str) {
+    machine.once(MoveName { replaces: true, ..move_of(from, to) }).unwrap();
+}
 
-    /// Sends a commit as a shared mount does, for a program with the uid 1000.
-    fn send_for(&mut self, writer: WriterState, commit: CheckedCommit) -> FileInfo {
-        let commit = self.stage(commit);
-        let program = Some(Program { uid: Some(1000), writer });
-        let key = RequestKey { program, ..self.key(1 << 125 | self.log.len() as u128) };
-        self.apply(key.of(commit)).unwrap().file
-    }
+/// Sends a commit as a shared mount does, for a program with the uid 1000.
+fn send_for(machine: &mut Machine, writer: WriterState, commit: CheckedCommit) -> FileInfo {
+    let commit = machine.stage(commit);
+    let program = Some(Program { uid: Some(1000), writer });
+    let key = RequestKey { program, ..machine.key(1 << 125 | machine.log.len() as u128) };
+    machine.apply(key.of(commit)).unwrap().file
+}
 
-    fn report_writer(&mut self, file: &FileInfo, writer: WriterState) {
-        let files = vec![(file.inode, Program { uid: None, writer })];
-        self.apply(ReportOpenFiles { files }).unwrap();
-    }
+fn report_writer(machine: &mut Machine, file: &FileInfo, writer: WriterState) {
+    let files = vec![(file.inode, Program { uid: None, writer })];
+    machine.apply(ReportOpenFiles { files }).unwrap();
+}
 
-    /// Waits, and then does what the leader does for the feeds.
-    fn expire_feeds_after(&mut self, time: std::time::Duration) {
-        self.wait(time.as_millis() as u64 + 1);
-        let due = |machine: &Machine| due_feed_expiries(&machine.state, ClusterTime(machine.now));
-        while let Some(command) = due(self).unwrap().pop() {
-            self.apply(command).unwrap();
-        }
+/// Waits, and then does what the leader does for the feeds.
+fn expire_feeds_after(machine: &mut Machine, time: std::time::Duration) {
+    machine.wait(time.as_millis() as u64 + 1);
+    let due = |machine: &Machine| due_feed_expiries(&machine.state, ClusterTime(machine.now));
+    while let Some(command) = due(machine).unwrap().pop() {
+        machine.apply(command).unwrap();
     }
 }
 
@@ -171,17 +169,17 @@ fn each_change_gives_one_event_and_an_unwatched_one_gives_no_row() {
     let mut machine = Machine::checked();
     machine.make_directory(1, "in").unwrap();
     let mut reader = Reader::lasting(&mut machine, "in/");
-    machine.add_file("out/tree/x");
+    add_file(&mut machine, "out/tree/x");
     assert_eq!(machine.row_count(FEED_ROWS.number()), 0);
 
-    machine.add_file("in/a");
+    add_file(&mut machine, "in/a");
     let file = machine.send(append("in/a", 5)).unwrap();
     machine.send(copy_of(&file, "in/b", Expect::Absent)).unwrap();
     machine.link(file.inode, "in/c").unwrap();
-    machine.move_name("in/b", "in/c");
+    move_name(&mut machine, "in/b", "in/c");
     machine.remove("in/c");
-    machine.move_name("out/tree", "in/tree");
-    machine.move_name("in", "gone");
+    move_name(&mut machine, "out/tree", "in/tree");
+    move_name(&mut machine, "in", "gone");
     assert_eq!(
         reader.lines(&mut machine),
         [
@@ -203,19 +201,19 @@ fn a_file_is_reported_when_its_writer_is_done_or_dead() {
     let mut reader = Reader::lasting(&mut machine, "");
     let begin = |text| Commit { is_unfinished: true, ..new_file(text, Expect::Absent, 10) };
 
-    let file = machine.send_for(WriterState::Open, begin("a"));
+    let file = send_for(&mut machine, WriterState::Open, begin("a"));
     assert_eq!(reader.lines(&mut machine), NOTHING);
-    machine.expire_feeds_after(WRITING_EVENT_INTERVAL);
-    machine.report_writer(&file, WriterState::Open);
-    let file = machine.send_for(WriterState::Closed, Commit::finish(file.inode));
+    expire_feeds_after(&mut machine, WRITING_EVENT_INTERVAL);
+    report_writer(&mut machine, &file, WriterState::Open);
+    let file = send_for(&mut machine, WriterState::Closed, Commit::finish(file.inode));
     assert_eq!(reader.lines(&mut machine), ["writing a", "created a"]);
 
     // Two edits in place, and a close without a commit. Only the writer's user can report that.
-    let file = machine.send_for(WriterState::Open, write(&file, 0..2));
-    let file = machine.send_for(WriterState::Open, write(&file, 4..6));
-    machine.as_user("mallory", |machine| machine.report_writer(&file, WriterState::Closed));
+    let file = send_for(&mut machine, WriterState::Open, write(&file, 0..2));
+    let file = send_for(&mut machine, WriterState::Open, write(&file, 4..6));
+    machine.as_user("mallory", |machine| report_writer(machine, &file, WriterState::Closed));
     assert_eq!(reader.lines(&mut machine), NOTHING);
-    machine.report_writer(&file, WriterState::Closed);
+    report_writer(&mut machine, &file, WriterState::Closed);
     let entries = reader.read(&mut machine).unwrap();
     let [FeedEntry { event: FeedEvent::File(event), .. }] = &entries[..] else {
         panic!("{entries:?}")
@@ -223,9 +221,9 @@ fn a_file_is_reported_when_its_writer_is_done_or_dead() {
     assert_eq!((event.kind, event.by.uid), (ChangeKind::Modified, Some(1000)));
 
     // A program is killed, and then a whole mount.
-    machine.send_for(WriterState::Interrupted, begin("b"));
-    machine.send_for(WriterState::Open, begin("c"));
-    machine.expire_feeds_after(WRITER_SILENCE_MAX);
+    send_for(&mut machine, WriterState::Interrupted, begin("b"));
+    send_for(&mut machine, WriterState::Open, begin("c"));
+    expire_feeds_after(&mut machine, WRITER_SILENCE_MAX);
     assert_eq!(reader.lines(&mut machine), ["interrupted b", "interrupted c"]);
     assert_eq!(machine.row_count(OPEN_WRITES.number()), 0);
 }
@@ -235,12 +233,12 @@ fn a_file_that_somebody_else_takes_from_its_writer_is_not_reported_as_created() 
     let mut machine = Machine::checked();
     let mut reader = Reader::lasting(&mut machine, "");
     for text in ["a", "b"] {
-        machine.send_for(WriterState::Open, new_file(text, Expect::Absent, 10));
+        send_for(&mut machine, WriterState::Open, new_file(text, Expect::Absent, 10));
     }
 
     machine.remove("a");
-    machine.move_name("b", "c");
-    machine.expire_feeds_after(WRITER_SILENCE_MAX);
+    move_name(&mut machine, "b", "c");
+    expire_feeds_after(&mut machine, WRITER_SILENCE_MAX);
     assert_eq!(
         reader.lines(&mut machine),
         ["interrupted a", "deleted a", "renamed b to c", "interrupted c"]
@@ -254,8 +252,8 @@ fn a_reader_sees_only_the_names_that_it_may_list() {
     let mut reader = Reader::following(&mut machine, "mallory", "home/mallory/");
     let is_denied = |error| matches!(error, Some(Refusal::AccessDenied { .. }));
 
-    machine.move_name("home/alice/pay", "home/mallory/gift");
-    machine.move_name("home/mallory/gift", "home/alice/secret");
+    move_name(&mut machine, "home/alice/pay", "home/mallory/gift");
+    move_name(&mut machine, "home/mallory/gift", "home/alice/secret");
     assert_eq!(
         reader.lines(&mut machine),
         ["created home/mallory/gift (move)", "deleted home/mallory/gift (move)"]
@@ -267,8 +265,8 @@ fn a_reader_sees_only_the_names_that_it_may_list() {
 
     // Somebody else's events are not revealed by taking over their path.
     let mut heir = Reader::new("mallory", "old/", reader.request.start);
-    machine.add_file("old/secret");
-    machine.move_name("old", "moved");
+    add_file(&mut machine, "old/secret");
+    move_name(&mut machine, "old", "moved");
     machine.share("old", "mallory", "list,read,manage");
     let lines = heir.lines(&mut machine);
     assert_eq!(lines[0], "Gap(Hidden)");
@@ -302,29 +300,30 @@ fn lasting_watches_need_the_right_to_manage_and_are_bounded() {
 fn lost_events_are_a_gap() {
     let mut machine = Machine::checked();
     let mut reader = Reader::following(&mut machine, ADMIN, "");
-    machine.add_file("a");
+    add_file(&mut machine, "a");
 
     // The reader stays away until its watch has ended, and nothing of the feed is left.
-    machine.expire_feeds_after(WATCH_LEASE);
+    expire_feeds_after(&mut machine, WATCH_LEASE);
     assert_eq!(machine.bytes_of(&[WATCHES.number(), FEEDS.number(), FEED_ROWS.number()]), 0);
     assert_eq!(reader.read(&mut machine), Err(FeedRefusal::NotWatched.into()));
     Reader::lasting(&mut machine, "");
     assert_eq!(reader.lines(&mut machine), ["Gap(Unrecorded)"]);
 
     // Age drops a row.
-    machine.add_file("b");
-    machine.expire_feeds_after(std::time::Duration::from_millis(
-        ClusterSettings::default().feed_kept_ms,
-    ));
-    machine.add_file("c");
+    add_file(&mut machine, "b");
+    expire_feeds_after(
+        &mut machine,
+        std::time::Duration::from_millis(ClusterSettings::default().feed_kept_ms),
+    );
+    add_file(&mut machine, "c");
     assert_eq!(reader.lines(&mut machine), ["Gap(Unrecorded)", "created c"]);
 
     // A recovery undoes what the reader has seen.
     let backup = machine.clone();
-    machine.add_file("d");
+    add_file(&mut machine, "d");
     assert_eq!(reader.lines(&mut machine), ["created d"]);
     let mut machine = recovery::recovered(backup, &machine);
-    machine.add_file("e");
+    add_file(&mut machine, "e");
     assert_eq!(reader.lines(&mut machine), ["Gap(Recovery)", "created e"]);
 
     let FeedStart::Cursor(cursor) = reader.request.start else { unreachable!() };
@@ -344,8 +343,8 @@ fn a_flood_drops_only_the_rows_of_its_own_tree() {
     let long_name = vec!["x".repeat(200); 4].join("/");
     let churn = |machine: &mut Machine, directory: &str, renames| {
         let text = |index| format!("{directory}{long_name}/{index}");
-        machine.add_file(&text(0));
-        (0..renames).for_each(|index| machine.move_name(&text(index), &text(index + 1)));
+        add_file(&mut machine, &text(0));
+        (0..renames).for_each(|index| move_name(&mut machine, &text(index), &text(index + 1)));
     };
     churn(&mut machine, "quiet/", 500);
 
@@ -358,8 +357,8 @@ fn a_flood_drops_only_the_rows_of_its_own_tree() {
     let mut flooded = Reader::new(ADMIN, "flood/", FeedStart::Now);
     flooded.lines(&mut machine);
     churn(&mut machine, &format!("flood/{}", "d/".repeat(20)), 700);
-    machine.add_file("quiet/a");
-    machine.expire_feeds_after(std::time::Duration::ZERO);
+    add_file(&mut machine, "quiet/a");
+    expire_feeds_after(&mut machine, std::time::Duration::ZERO);
 
     consistency::check(&machine.state);
     assert!(counters(&machine.state).unwrap().feed.bytes < 8 << 20);
@@ -371,8 +370,8 @@ fn a_flood_drops_only_the_rows_of_its_own_tree() {
 fn the_files_of_a_moved_directory_are_kept_for_notifications() {
     let mut machine = Machine::checked();
     let watched = NameBytes::from("bucket/");
-    machine.add_file("tree/a");
-    machine.add_file("tree/sub/b");
+    add_file(&mut machine, "tree/a");
+    add_file(&mut machine, "tree/sub/b");
     machine.make_directory(1, "bucket").unwrap();
 
     let mut tx = Transaction::open(&machine.state).unwrap();
@@ -382,7 +381,7 @@ fn the_files_of_a_moved_directory_are_kept_for_notifications() {
     machine.state.write(changes);
     machine.tamper(|state| COUNTERS.put(state, (), &counters));
 
-    machine.move_name("tree", "bucket/tree");
+    move_name(&mut machine, "tree", "bucket/tree");
     machine.remove("bucket/tree/a");
     let entries = Reader::new(ADMIN, "bucket/", FeedStart::Cursor(cursor)).read(&mut machine);
     let page = list_moved_files(&machine.state, &watched, &entries.unwrap()[0], Default::default());
@@ -394,8 +393,8 @@ fn the_files_of_a_moved_directory_are_kept_for_notifications() {
 fn the_trash_says_who_has_removed_a_file() {
     let (mut machine, file) = with_homes();
     machine.as_user("alice", |machine| machine.remove("home/alice/pay"));
-    machine.add_file("home/alice/pay");
-    machine.send_for(WriterState::Closed, new_file("home/alice/pay", Expect::Any, 1));
+    add_file(&mut machine, "home/alice/pay");
+    send_for(&mut machine, WriterState::Closed, new_file("home/alice/pay", Expect::Any, 1));
 
     let removers = machine.deleted(&file.name.to_string(), 9).into_iter().map(|item| item.by.0);
     let removers = BTreeSet::from_iter(removers.map(|by| by.unwrap().to_string()));

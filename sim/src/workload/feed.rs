@@ -90,7 +90,7 @@ struct Follower<'w> {
 
 impl<'w> Follower<'w> {
     fn new(client: &'w Client, directory: &'static str) -> Follower<'w> {
-        let reader = client.tree().changes(directory, FeedStart::Now);
+        let reader = client.tree().feed().changes(directory, FeedStart::Now);
         Follower { client, directory, reader, copy: None, gaps: 0 }
     }
 
@@ -179,7 +179,7 @@ impl<'w> FeedUsers<'w> {
         random: Random,
     ) -> Result<FeedUsers<'w>, AnyError> {
         let admin = judge.user.client();
-        admin.tree().add_watch("".into()).await?;
+        admin.tree().feed().add_watch("".into()).await?;
 
         let writer = FeedWriter { admin, colleague: Principal::User(name.to_owned()), random };
         let followers = [Follower::new(admin, ROOT), Follower::new(colleague, OPEN)];
@@ -233,7 +233,7 @@ impl<'w> FeedUsers<'w> {
     /// Removes the lasting watch and the files.
     pub async fn finish(self) -> Verdict {
         let tree = self.writer.admin.tree();
-        tree.remove_watch(RemoveWatch { directory: "".into(), user: None }).await?;
+        tree.feed().remove_watch(RemoveWatch { directory: "".into(), user: None }).await?;
 
         let mut listing = tree.list(ROOT);
         while let Some(file) = listing.next().await? {

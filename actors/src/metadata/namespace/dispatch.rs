@@ -1,6 +1,6 @@
 //! Maps each request to its handler. A missing handler is a compile error.
 
-use super::files::journal;
+use super::files::{feed, journal};
 use super::identity::Sender;
 use super::notification::NotificationServer;
 use super::{NamespaceServer, PendingReply};
@@ -120,11 +120,11 @@ impl NamespaceServer<'_> {
 
             // The feed of changes.
             ReadFeed => leader.read(client, move |access| meta::read_feed(access, &request)),
-            FollowFeed => files.follow(request.0, client),
+            FollowFeed => feed::follow(files, request.0, client),
             Once<AddWatch> => leader.write_if_space(request, client),
             Once<RemoveWatch> => raft.write_for(client, request),
             ListWatches => leader.read(client, move |access| meta::list_watches(access, &request)),
-            ReportOpenFiles => files.report_open_files(request, client),
+            ReportOpenFiles => feed::report_open_files(files, request, client),
 
             // Snapshots.
             PrepareSnapshots => raft.write_for(client, request),

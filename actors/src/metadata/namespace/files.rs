@@ -2,7 +2,7 @@
 
 mod batch;
 mod commit;
-mod feed;
+pub(super) mod feed;
 pub(super) mod journal;
 mod location;
 mod object;

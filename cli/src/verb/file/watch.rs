@@ -140,7 +140,7 @@ impl WatchArgs {
         let feed = self.feed;
         feed.cluster.of([&feed.path])?.run(async |_, client| {
             let (name, start) = feed.resolve(client).await?;
-            let mut reader = client.tree().changes(name, start.unwrap_or(FeedStart::Now));
+            let mut reader = client.tree().feed().changes(name, start.unwrap_or(FeedStart::Now));
             let first_page = reader.follow().await?;
             if start.is_none() {
                 note(format_args!("watching {} from cursor {}", feed.path, first_page.next));
@@ -173,7 +173,7 @@ impl HistoryArgs {
         feed.cluster.of([&feed.path])?.run(async |_, client| {
             let (name, start) = feed.resolve(client).await?;
             let mut reader =
-                client.tree().changes(name, start.unwrap_or(FeedStart::Time(WallTime(0))));
+                client.tree().feed().changes(name, start.unwrap_or(FeedStart::Time(WallTime(0))));
             let mut page = reader.read().await?;
 
             // Every record begins somewhere. That is only a gap if the user has asked for more.
@@ -246,14 +246,14 @@ impl WatchesArgs {
                     return Err(Failure::not_found(format_args!("no such directory: {path}"))
                         .hint("to watch a directory before it exists, end its name with a slash"));
                 }
-                let cursor = client.tree().add_watch(path.prefix()).await?;
+                let cursor = client.tree().feed().add_watch(path.prefix()).await?;
                 note(format_args!("the changes in {path} are recorded; the present cursor is:"));
                 print(format_args!("{cursor}\n"))
             }),
             WatchesVerb::Remove { path, user, cluster } => {
                 cluster.of([&path])?.run(async |_, client| {
                     let request = RemoveWatch { directory: path.prefix(), user };
-                    if !client.tree().remove_watch(request).await? {
+                    if !client.tree().feed().remove_watch(request).await? {
                         return Err(Failure::not_found(format_args!("no such watch: {path}"))
                             .hint(advice!("{} shows them", "watches list")));
                     }
@@ -262,7 +262,8 @@ impl WatchesArgs {
                 })
             }
             WatchesVerb::List { json, cluster } => {
-                let watches = cluster.run(async |_, client| Ok(client.tree().watches().await?))?;
+                let watches =
+                    cluster.run(async |_, client| Ok(client.tree().feed().watches().await?))?;
                 if json {
                     return print_lines(watches.iter().map(WatchReport::from));
                 }

@@ -9,7 +9,7 @@ use dfs_core::wire::metadata::{
     RemoveWatch, ReportOpenFiles, WatchInfo,
 };
 
-/// Reads the changes of a path in order. See [`Tree::changes`].
+/// Reads the changes of a path in order. See [`Feed::changes`].
 ///
 /// A call that fails or is cancelled leaves the reader where it was, so it can be repeated.
 #[derive(Clone, Debug)]
@@ -42,24 +42,30 @@ impl FeedReader {
     }
 }
 
-impl Tree {
+/// The operations on the feed of changes.
+#[derive(Clone, Copy, Debug)]
+pub struct Feed<'a> {
+    pub(super) tree: &'a Tree,
+}
+
+impl Feed<'_> {
     /// Returns a reader of the changes of a file, or of a directory if `name` ends with a slash.
     #[must_use]
     pub fn changes(&self, name: impl Into<NameBytes>, start: FeedStart) -> FeedReader {
         let request = ReadFeed { name: name.into(), start, limit: LIST_PAGE_MAX as u32 };
-        FeedReader { tree: self.clone(), request }
+        FeedReader { tree: self.tree.clone(), request }
     }
 
     /// Makes the cluster record the changes below `directory`, which ends with a slash.
     ///
     /// Returns the cursor before the next change.
     pub async fn add_watch(&self, directory: NameBytes) -> Result<FeedCursor, ClientError> {
-        self.ask_once(AddWatch { directory }, Subject::Cluster).await
+        self.tree.ask_once(AddWatch { directory }, Subject::Cluster).await
     }
 
     /// Removes a lasting watch. Returns false if there was none.
     pub async fn remove_watch(&self, request: RemoveWatch) -> Result<bool, ClientError> {
-        self.ask_once(request, Subject::Cluster).await
+        self.tree.ask_once(request, Subject::Cluster).await
     }
 
     /// Returns the caller's lasting watches, or everybody's for an administrator.
@@ -67,7 +73,7 @@ impl Tree {
         let mut watches = Vec::<WatchInfo>::new();
         loop {
             let after = watches.last().map(|last| (last.user.clone(), last.directory.clone()));
-            let page = self.client.ask_cluster(&ListWatches { after }).await?;
+            let page = self.tree.client.ask_cluster(&ListWatches { after }).await?;
             if page.is_empty() {
                 return Ok(watches);
             }
@@ -77,9 +83,9 @@ impl Tree {
 
     /// Tells the cluster whether a mount's programs still write files that they had left open.
     pub async fn report_open_files(&self, request: &ReportOpenFiles) -> Result<(), ClientError> {
-        if self.client.leader.level() < Program::LEVEL {
+        if self.tree.client.leader.level() < Program::LEVEL {
             return Ok(());
         }
-        self.client.ask_cluster(request).await
+        self.tree.client.ask_cluster(request).await
     }
 }

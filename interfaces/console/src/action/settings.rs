@@ -204,7 +204,7 @@ pub async fn add_watch(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         return Ok(Outcome::ShowForm);
     }
 
-    call.client.tree().add_watch(path).await?;
+    call.client.tree().feed().add_watch(path).await?;
     done("the changes are recorded from now on")
 }
 
@@ -219,6 +219,6 @@ pub async fn remove_watch(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     }
 
     let request = RemoveWatch { directory: path, user: Some(user.to_owned()) };
-    let was_watched = call.client.tree().remove_watch(request).await?;
+    let was_watched = call.client.tree().feed().remove_watch(request).await?;
     done(if was_watched { "removed the watch" } else { "the watch was already removed" })
 }

@@ -27,7 +27,7 @@ pub async fn page(
     let path = prefix(directory.as_ref());
     let link = |action: Action| action.link().with_some("name", directory.as_ref());
     let start = WallTime(now.0.saturating_sub(minutes.saturating_mul(60_000)));
-    let mut reader = client.tree().changes(path.clone(), FeedStart::Time(start));
+    let mut reader = client.tree().feed().changes(path.clone(), FeedStart::Time(start));
 
     let (mut entries, mut is_complete, mut is_cut) = (Vec::new(), false, false);
     for _ in 0..PAGES_MAX {
@@ -68,7 +68,7 @@ pub async fn page(
     let headings = [("Change", ""), ("Size", "number optional"), ("Time", "number")];
 
     // The cluster lists other users' watches only for administrators.
-    let watches = client.tree().watches().await?;
+    let watches = client.tree().feed().watches().await?;
     let watcher = watches.iter().find(|watch| watch.directory == path).map(|watch| &watch.user);
     Ok(html! {
         div.toolbar {

@@ -28,29 +28,22 @@ impl Allocation {
     pub fn unused_bytes(&self) -> u64 {
         self.goal_bytes.saturating_sub(self.data_bytes)
     }
-}
 
-impl CommitPlanner<'_> {
-    /// Returns the bytes of data that the cluster counts for this file.
-    pub fn stored_data_bytes(&self) -> u64 {
-        self.base().map_or(0, |base| base.info.data_bytes)
-    }
-
-    /// Returns the file's allocation after `range` is added to the `earlier` one.
-    pub fn allocate(&self, range: Range<u64>, earlier: &Allocation) -> Allocation {
-        let old = &earlier.range;
+    /// Returns the file's allocation after `range` is added to it.
+    pub fn with(&self, range: Range<u64>, file: &CommitPlanner<'_>) -> Allocation {
+        let old = &self.range;
         let overlap = range.end.min(old.end).checked_sub(range.start.max(old.start));
-        let new_bytes = self.missing_bytes(range.clone()).saturating_sub(overlap.unwrap_or(0));
+        let new_bytes = file.missing_bytes(range.clone()).saturating_sub(overlap.unwrap_or(0));
 
-        let data_bytes = self.stored_data_bytes();
-        let goal_bytes = earlier.goal_bytes.max(data_bytes) + new_bytes;
-        let goal_bytes = goal_bytes.min(self.size().max(range.end).max(old.end));
+        let data_bytes = file.stored_data_bytes();
+        let goal_bytes = self.goal_bytes.max(data_bytes) + new_bytes;
+        let goal_bytes = goal_bytes.min(file.size().max(range.end).max(old.end));
 
         let range = match overlap {
             Some(_) => range.start.min(old.start)..range.end.max(old.end),
             None => range,
         };
-        Allocation { range, goal_bytes, data_bytes, size: self.size() }
+        Allocation { range, goal_bytes, data_bytes, size: file.size() }
     }
 }
 
@@ -123,7 +116,7 @@ mod tests {
         let mut allocations = Allocations::default();
 
         for (range, expected) in [(0..60, 60), (0..60, 60), (40..100, 100), (500..510, 110)] {
-            allocations.set(id, file.plan().allocate(range, &allocations.get(id)));
+            allocations.set(id, allocations.get(id).with(range, &file.plan()));
             assert_eq!(allocations.unused_bytes(), expected);
         }
 

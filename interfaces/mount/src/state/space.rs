@@ -188,6 +188,11 @@ impl InodeSpace {
 }
 
 impl CommitPlanner<'_> {
+    /// Returns the bytes of data that the cluster counts for this file.
+    pub fn stored_data_bytes(&self) -> u64 {
+        self.base().map_or(0, |base| base.info.data_bytes)
+    }
+
     /// Returns true if the known free space is enough for the pending changes and `bytes` more.
     pub fn has_space(&self, bytes: u64, ledger: &SpaceLedger) -> bool {
         // Without an estimate, assume that the write fits.

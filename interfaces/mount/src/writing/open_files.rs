@@ -86,7 +86,9 @@ impl OpenFileReporter {
 
             let request = ReportOpenFiles { files };
             if !request.files.is_empty()
-                && Box::pin(self.context.client.tree().report_open_files(&request)).await.is_err()
+                && Box::pin(self.context.client.tree().feed().report_open_files(&request))
+                    .await
+                    .is_err()
             {
                 for inode in reported_inodes {
                     inode.state.lock().edit().writers().handle_unsent();

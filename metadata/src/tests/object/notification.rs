@@ -24,78 +24,76 @@ fn everything() -> Notification {
     rule("all", "ObjectCreated ObjectRemoved LifecycleExpiration")
 }
 
-impl Machine {
-    /// Adds the target `hook` for these users. `secret` is the signing secret of a new target.
-    fn add_target(&mut self, users: &[&str], secret: u8) -> bool {
-        let settings = TargetSettings {
-            name: "hook".into(),
-            users: users.iter().map(|user| Principal::User((*user).into())).collect(),
-            authorities: Vec::new(),
-            allows_http: false,
-            batch: 1,
-            alerts: None,
-        };
-        let address = TargetAddress { url: URL.into(), token: None };
-        let request = AddTarget { settings, address, renews_secret: false };
-        let command = query(crate::seal_target(&self.state, &request, ClientSecret(vec![secret])));
-        self.as_admin(|machine| machine.once(command.unwrap())).unwrap()
-    }
+/// Adds the target `hook` for these users. `secret` is the signing secret of a new target.
+fn add_target(machine: &mut Machine, users: &[&str], secret: u8) -> bool {
+    let settings = TargetSettings {
+        name: "hook".into(),
+        users: users.iter().map(|user| Principal::User((*user).into())).collect(),
+        authorities: Vec::new(),
+        allows_http: false,
+        batch: 1,
+        alerts: None,
+    };
+    let address = TargetAddress { url: URL.into(), token: None };
+    let request = AddTarget { settings, address, renews_secret: false };
+    let command = query(crate::seal_target(&machine.state, &request, ClientSecret(vec![secret])));
+    machine.as_admin(|machine| machine.once(command.unwrap())).unwrap()
+}
 
-    fn notify(&mut self, directory: &str, rule: Notification) -> Result<(), Refusal> {
-        let removed = Some(rule.id.clone());
-        self.once(ChangeNotifications {
-            directory: Some(name(directory)),
-            removed,
-            added: vec![rule],
-        })
-    }
+fn notify(machine: &mut Machine, directory: &str, rule: Notification) -> Result<(), Refusal> {
+    let removed = Some(rule.id.clone());
+    machine.once(ChangeNotifications {
+        directory: Some(name(directory)),
+        removed,
+        added: vec![rule],
+    })
+}
 
-    /// Delivers all pages of `hook`'s only directory. Fails with the user who lacks the rights.
-    fn deliver(&mut self) -> Result<Vec<String>, String> {
-        let mut lines = Vec::new();
-        loop {
-            let (directory, cursor) = self.cursor();
-            let page = query(next_delivery(&self.state, "hook", &directory, &cursor)).unwrap()?;
-            for notice in &page.notices {
-                let event: &str = notice.event.into();
-                let ids = notice.notifications.iter().map(|rule| &rule.id);
-                lines.extend(ids.map(|id| format!("{id} {event} {}", notice.path)));
-            }
-            lines.extend(page.gap.map(|_| "gap".to_owned()));
+/// Delivers all pages of `hook`'s only directory. Fails with the user who lacks the rights.
+fn deliver(machine: &mut Machine) -> Result<Vec<String>, String> {
+    let mut lines = Vec::new();
+    loop {
+        let (directory, cursor) = only_cursor(machine);
+        let page = query(next_delivery(&machine.state, "hook", &directory, &cursor)).unwrap()?;
+        for notice in &page.notices {
+            let event: &str = notice.event.into();
+            let ids = notice.notifications.iter().map(|rule| &rule.id);
+            lines.extend(ids.map(|id| format!("{id} {event} {}", notice.path)));
+        }
+        lines.extend(page.gap.map(|_| "gap".to_owned()));
 
-            self.record_cursor(directory, page.next);
-            if !page.more {
-                return Ok(lines);
-            }
+        record_cursor(machine, directory, page.next);
+        if !page.more {
+            return Ok(lines);
         }
     }
+}
 
-    fn cursor(&self) -> (NameBytes, DeliveryCursor) {
-        delivery_cursors(&self.state, "hook").unwrap().pop().unwrap()
-    }
+fn only_cursor(machine: &Machine) -> (NameBytes, DeliveryCursor) {
+    delivery_cursors(&machine.state, "hook").unwrap().pop().unwrap()
+}
 
-    fn record_cursor(&mut self, directory: NameBytes, cursor: DeliveryCursor) {
-        let delivered = Delivered::Events(vec![(directory, cursor)]);
-        let command = RecordDelivery { target: "hook".into(), delivered };
-        self.as_admin(|machine| machine.apply(command)).unwrap();
-    }
+fn record_cursor(machine: &mut Machine, directory: NameBytes, cursor: DeliveryCursor) {
+    let delivered = Delivered::Events(vec![(directory, cursor)]);
+    let command = RecordDelivery { target: "hook".into(), delivered };
+    machine.as_admin(|machine| machine.apply(command)).unwrap();
 }
 
 /// Returns a cluster in which the administrator has set a notification on `in/`.
 fn with_notification() -> Machine {
     let mut machine = Machine::with_nodes(3);
-    machine.add_target(&["alice"], 1);
+    add_target(&mut machine, &["alice"], 1);
     machine.once(AddUser { name: "alice".into(), ..AddUser::default() }).unwrap();
     machine.share("in", "alice", "all");
-    machine.notify("in", everything()).unwrap();
+    notify(&mut machine, "in", everything()).unwrap();
     machine
 }
 
 #[test]
 fn a_target_keeps_its_secret_and_no_row_reveals_its_address() {
     let mut machine = Machine::checked();
-    assert!(machine.add_target(&[], 1));
-    assert!(!machine.add_target(&["alice"], 2));
+    assert!(add_target(&mut machine, &[], 1));
+    assert!(!add_target(&mut machine, &["alice"], 2));
 
     let (address, secret) = open_targets(&machine.state).unwrap()[0].secrets.clone().unwrap();
     assert_eq!((&*address.url, secret.0), (URL, vec![1]));
@@ -108,15 +106,15 @@ fn a_user_needs_the_directory_and_the_target() {
     let mut bucket = Bucket::new();
     let machine = &mut bucket.machine;
     let unknown = Err(NotificationRefusal::UnknownTarget("hook".into()).into());
-    assert_eq!(machine.notify("pics", everything()), unknown);
-    machine.add_target(&[], 1);
-    assert_eq!(machine.notify("pics", everything()), unknown);
+    assert_eq!(notify(machine, "pics", everything()), unknown);
+    add_target(machine, &[], 1);
+    assert_eq!(notify(machine, "pics", everything()), unknown);
     assert_eq!(query(crate::list_targets(&machine.access())), Ok(Vec::new()));
 
-    machine.add_target(&["alice"], 1);
-    assert!(matches!(machine.notify("other", everything()), Err(Refusal::AccessDenied { .. })));
-    assert_eq!(machine.notify("pics/missing", everything()), Err(Refusal::NotFound));
-    machine.notify("pics", everything()).unwrap();
+    add_target(machine, &["alice"], 1);
+    assert!(matches!(notify(machine, "other", everything()), Err(Refusal::AccessDenied { .. })));
+    assert_eq!(notify(machine, "pics/missing", everything()), Err(Refusal::NotFound));
+    notify(machine, "pics", everything()).unwrap();
 
     // Removing the bucket or the target removes the notifications.
     let rows = |machine: &Machine| {
@@ -137,7 +135,7 @@ fn a_user_has_a_bounded_number_of_notifying_directories() {
     for number in 0..=USER_NOTIFYING_DIRECTORIES_MAX {
         let directory = format!("in/{number}");
         machine.upload(&format!("{directory}/file"), 1);
-        let outcome = machine.as_user("alice", |machine| machine.notify(&directory, everything()));
+        let outcome = machine.as_user("alice", |machine| notify(machine, &directory, everything()));
         assert_eq!(outcome.is_ok(), number < USER_NOTIFYING_DIRECTORIES_MAX, "{outcome:?}");
     }
 }
@@ -145,14 +143,14 @@ fn a_user_has_a_bounded_number_of_notifying_directories() {
 #[test]
 fn versions_and_delete_markers_have_their_own_events() {
     let mut bucket = Bucket::versioned();
-    bucket.machine.add_target(&["alice"], 1);
-    bucket.machine.notify("pics", everything()).unwrap();
+    bucket.add_target(&mut machine, &["alice"], 1);
+    bucket.notify(&mut machine, "pics", everything()).unwrap();
 
     let version = bucket.put("a", 1);
     bucket.delete("a", None).unwrap();
     bucket.delete("a", version).unwrap();
 
-    let (directory, cursor) = bucket.machine.cursor();
+    let (directory, cursor) = bucket.only_cursor(&machine);
     let page = query(next_delivery(&bucket.machine.state, "hook", &directory, &cursor));
     let [created, marker, deleted] = &page.unwrap().unwrap().notices[..] else { panic!() };
     assert_eq!(
@@ -172,7 +170,7 @@ fn a_moved_directory_gives_the_events_of_each_file_however_late_they_are_read() 
     machine.once(move_of("in/second/a", "gone")).unwrap();
 
     assert_eq!(
-        machine.deliver().unwrap(),
+        deliver(&mut machine).unwrap(),
         [
             "all ObjectCreated:Put in/first/a/b",
             "all ObjectRemoved:Delete in/first/a/b",
@@ -191,7 +189,7 @@ fn a_large_directory_and_a_long_backlog_arrive_in_pages_without_loss() {
     }
     machine.once(move_of("in/first", "in/second")).unwrap();
 
-    let lines = machine.deliver().unwrap();
+    let lines = deliver(&mut machine).unwrap();
     assert_eq!((lines.len(), BTreeSet::from_iter(&lines).len()), (3 * files, 3 * files));
     assert!(!lines.contains(&"gap".to_owned()));
 }
@@ -201,10 +199,10 @@ fn exchanged_names_both_end_as_created() {
     let mut machine = with_notification();
     let paths = ["in/a", "in/b"];
     paths.iter().for_each(|name| drop(machine.upload(name, 1)));
-    machine.deliver().unwrap();
+    deliver(&mut machine).unwrap();
 
     machine.once(ExchangeNames { paths: paths.map(path), expected: None }).unwrap();
-    let lines = machine.deliver().unwrap();
+    let lines = deliver(&mut machine).unwrap();
     for path in paths {
         let last = lines.iter().rfind(|line| line.ends_with(path));
         assert_eq!(last, Some(&format!("all ObjectCreated:Put {path}")));
@@ -214,23 +212,25 @@ fn exchanged_names_both_end_as_created() {
 #[test]
 fn the_events_of_several_owners_are_in_one_order_and_wait_for_lost_rights() {
     let mut machine = with_notification();
-    machine.notify("in", rule("all", "ObjectCreated")).unwrap();
-    machine.as_user("alice", |machine| machine.notify("in", rule("own", "ObjectRemoved"))).unwrap();
+    notify(&mut machine, "in", rule("all", "ObjectCreated")).unwrap();
+    machine
+        .as_user("alice", |machine| notify(machine, "in", rule("own", "ObjectRemoved")))
+        .unwrap();
     machine.upload("in/a", 1);
     machine.once(move_of("in/a", "out")).unwrap();
     machine.upload("in/a", 1);
 
-    machine.add_target(&[], 1);
-    assert_eq!(machine.deliver(), Err("alice".to_owned()));
-    machine.add_target(&["alice"], 1);
+    add_target(&mut machine, &[], 1);
+    assert_eq!(deliver(&mut machine), Err("alice".to_owned()));
+    add_target(&mut machine, &["alice"], 1);
     let mut revoked = machine.clone();
     revoked.revoke("in", Principal::User("alice".into())).unwrap();
-    assert_eq!(revoked.deliver(), Err("alice".to_owned()));
+    assert_eq!(deliver(&mut revoked), Err("alice".to_owned()));
     revoked.once(RemoveUser { name: "alice".into() }).unwrap();
-    assert_eq!(revoked.deliver().unwrap(), ["all ObjectCreated:Put in/a"; 2]);
+    assert_eq!(deliver(&mut revoked).unwrap(), ["all ObjectCreated:Put in/a"; 2]);
 
     assert_eq!(
-        machine.deliver().unwrap(),
+        deliver(&mut machine).unwrap(),
         [
             "all ObjectCreated:Put in/a",
             "own ObjectRemoved:Delete in/a",
@@ -242,14 +242,14 @@ fn the_events_of_several_owners_are_in_one_order_and_wait_for_lost_rights() {
 #[test]
 fn a_late_cursor_does_not_bring_back_the_events_of_a_removed_notification() {
     let mut machine = with_notification();
-    let (directory, old_cursor) = machine.cursor();
+    let (directory, old_cursor) = only_cursor(&machine);
     machine.upload("in/a", 1);
 
     let remove = ChangeNotifications { directory: Some(name("in")), removed: None, added: vec![] };
     machine.once(remove).unwrap();
-    machine.notify("in", everything()).unwrap();
-    machine.record_cursor(directory, old_cursor);
-    assert_eq!(machine.deliver(), Ok(Vec::new()));
+    notify(&mut machine, "in", everything()).unwrap();
+    record_cursor(&mut machine, directory, old_cursor);
+    assert_eq!(deliver(&mut machine), Ok(Vec::new()));
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn only_the_setting_turns_the_audit_feed_on_and_it_has_commands_without_events()
 
     for setting in ["audit=1", "audit=0"] {
         machine.once(ChangeSettings { changes: vec![setting.parse().unwrap()] }).unwrap();
-        machine.notify("in", rule(setting, "ObjectCreated")).unwrap();
+        notify(&mut machine, "in", rule(setting, "ObjectCreated")).unwrap();
     }
     let events = read(&machine).unwrap();
     let [FeedEvent::Gap(_), FeedEvent::Decision(..), FeedEvent::Command(command), rest @ ..] =

@@ -16,7 +16,7 @@ impl Space {
     /// Without a reply the range counts as fitting, as a write does.
     pub async fn allocate(&self, inode: &Inode, range: Range<u64>) -> Result<(), Errno> {
         let earlier = self.allocations.lock().get(inode.id);
-        let allocation = inode.state.lock().plan().allocate(range, &earlier);
+        let allocation = earlier.with(range, &inode.state.lock().plan());
         let bytes = allocation.unused_bytes();
         if bytes == 0 {
             return Ok(());

@@ -80,7 +80,7 @@ impl<'c> CommandRunner<'c> {
             client.tree().delete(FileName::new(path)?, None).await?;
         }
         if command == "history" {
-            client.tree().add_watch(format!("{directory}/").as_str().into()).await?;
+            client.tree().feed().add_watch(format!("{directory}/").as_str().into()).await?;
             client.append(&format!("{directory}/file"), CONTENT).await?;
         }
         if command.starts_with("snapshot ") && command != "snapshot create" {
@@ -141,11 +141,11 @@ impl<'c> CommandRunner<'c> {
                 tree.set_class(directory.clone(), None).await?;
                 tree.apply_class(directory.prefix(), drop).await?;
             }
-            "watch" => _ = tree.changes(path.as_str(), FeedStart::Now).follow().await?,
+            "watch" => _ = tree.feed().changes(path.as_str(), FeedStart::Now).follow().await?,
             "history" => {
-                _ = tree.changes(path.as_str(), FeedStart::Time(WallTime(0))).read().await?
+                _ = tree.feed().changes(path.as_str(), FeedStart::Time(WallTime(0))).read().await?
             }
-            "watches" => _ = tree.watches().await?,
+            "watches" => _ = tree.feed().watches().await?,
             "du" => _ = tree.usage(large_directory).await?,
             "grant" => _ = client.grants().grant(large_directory, everyone, Rights::ALL).await?,
             "revoke" => _ = client.grants().revoke(large_directory, everyone, Rights::ALL).await?,

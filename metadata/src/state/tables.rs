@@ -447,7 +447,6 @@ records! {
     FeedRecord, FeedRow, MovedFiles, OpenWrite, WatchRecord,
     AccessKeyRecord, AccountRecord, ArrivalRecord, BlobNumber, BlobShare, BucketInfo, BucketName,
     CensusRecord, ChargeRecord, ClusterRecord, ClusterTime, CommitNumber,
-    JournalRecord,
     DelegationId, DeletedSettings, DirectoryGrants, EntryTarget, Event,
     ExcusedMembers, ExpiredLocks, ExpiredSession, FileClaims, FormerName, HolderId, HostDescription,
     HostRecord, IndexedGrant, InodeId, InodeReservation, InvitationInfo, IssuerRecord,
@@ -471,6 +470,10 @@ impl Record for DelegationRecord {
 }
 
 impl Record for Counters {
+    const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
+}
+
+impl Record for JournalRecord {
     const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::RELEASE_0_5)];
 }
 

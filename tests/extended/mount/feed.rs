@@ -24,6 +24,7 @@ impl Watcher {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let (sender, events) = channel();
         let stdout = BufReader::new(child.stdout.take().unwrap());
+        #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
         std::thread::spawn(move || {
             let mut lines = stdout.lines().map_while(Result::ok);
             lines.try_for_each(|line| sender.send(serde_json::from_str(&line).unwrap()))

@@ -245,7 +245,7 @@ impl Delivery<'_> {
             }
             (sent, None)
         };
-        let results = join_all((0..CONNECTIONS).map(|connection| send_queue(connection))).await;
+        let results = join_all((0..CONNECTIONS).map(send_queue)).await;
 
         let outcome = match (results.iter().find_map(|(_, fault)| fault.clone()), page.gap) {
             (Some(fault), _) => Err(fault),

@@ -63,7 +63,7 @@ pub async fn expect_events(stage: &Stage<'_>, name: &str, expected: &[&str]) {
         let records = eventually(arrived).await?;
         let names =
             Vec::from_iter(records.iter().filter_map(|record| record["eventName"].as_str()));
-        Ok(require(names == expected, || format!("{names:?}"))?)
+        require(names == expected, || format!("{names:?}"))
     };
     stage.step(format_args!("the events of {name} arrive"), check).await;
 }
@@ -74,7 +74,7 @@ pub async fn expect_message(stage: &Stage<'_>, text: &str) {
         || messages(stage).iter().filter(|message| message.to_string().contains(text)).count();
     let check = async {
         eventually(async || (count() > 0).then_some(())).await?;
-        Ok(require(count() == 1, || format!("{:?}", messages(stage)))?)
+        require(count() == 1, || format!("{:?}", messages(stage)))
     };
     stage.step(format_args!("the receiver hears {text:?} once"), check).await;
 }

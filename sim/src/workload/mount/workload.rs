@@ -84,7 +84,9 @@ impl SharedTree<'_> {
             let bytes = self.new_content(random.within(8..=300));
             let write = Call::Write(descriptor, start + random.within(0..=1_000), bytes);
             for call in [write, Call::Sync(descriptor)] {
-                if !self.is_predictable(interface, &call) {
+                // A call that fails for a fault ends the programs, and closes their files.
+                let is_open = self.model.describe(interface, descriptor).is_some();
+                if !is_open || !self.is_predictable(interface, &call) {
                     return Ok(());
                 }
                 self.call(interface, call).await?;

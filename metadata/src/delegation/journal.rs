@@ -192,8 +192,10 @@ pub fn end_for_mount(
         return Ok(JournalEnd::Ended(None));
     };
 
+    // A recovery may have lost the folds for which the mount thinks its records unneeded.
+    let is_recovered = journal.seen_max.is_some();
     match (request.needs_replay, journal.phase) {
-        (true, JournalPhase::Open(delegation)) => {
+        (needs_replay, JournalPhase::Open(delegation)) if needs_replay || is_recovered => {
             close(tx, delegation, Closing::Requested)?;
             let directory = journal.file;
             Ok(JournalEnd::Pending(DelegationConflict { delegation, directory, is_tree: false }))

@@ -50,7 +50,7 @@ pub(in crate::metadata::namespace) async fn report_open_files(
     request: ReportOpenFiles,
     client: &Caller,
 ) -> Result<(), Refusal> {
-    let report = self
+    let report = files
         .leader
         .look_up(client, move |access| meta::tracked_open_files(access, &request))
         .await?;

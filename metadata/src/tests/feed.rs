@@ -343,8 +343,8 @@ fn a_flood_drops_only_the_rows_of_its_own_tree() {
     let long_name = vec!["x".repeat(200); 4].join("/");
     let churn = |machine: &mut Machine, directory: &str, renames| {
         let text = |index| format!("{directory}{long_name}/{index}");
-        add_file(&mut machine, &text(0));
-        (0..renames).for_each(|index| move_name(&mut machine, &text(index), &text(index + 1)));
+        add_file(machine, &text(0));
+        (0..renames).for_each(|index| move_name(machine, &text(index), &text(index + 1)));
     };
     churn(&mut machine, "quiet/", 500);
 

@@ -143,14 +143,14 @@ fn a_user_has_a_bounded_number_of_notifying_directories() {
 #[test]
 fn versions_and_delete_markers_have_their_own_events() {
     let mut bucket = Bucket::versioned();
-    bucket.add_target(&mut machine, &["alice"], 1);
-    bucket.notify(&mut machine, "pics", everything()).unwrap();
+    add_target(&mut bucket.machine, &["alice"], 1);
+    notify(&mut bucket.machine, "pics", everything()).unwrap();
 
     let version = bucket.put("a", 1);
     bucket.delete("a", None).unwrap();
     bucket.delete("a", version).unwrap();
 
-    let (directory, cursor) = bucket.only_cursor(&machine);
+    let (directory, cursor) = only_cursor(&bucket.machine);
     let page = query(next_delivery(&bucket.machine.state, "hook", &directory, &cursor));
     let [created, marker, deleted] = &page.unwrap().unwrap().notices[..] else { panic!() };
     assert_eq!(

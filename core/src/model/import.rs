@@ -11,14 +11,9 @@ use serde::{Deserialize, Serialize};
 /// cannot get a field. It is never stored, and no file's attribute has a zero byte in its name.
 const ORIGINAL_ATTRIBUTE: &str = "\0original";
 
-/// The kind of server from which a bucket was imported.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ImportSource {
-    /// MinIO. As there, gateways drop the leading slashes of keys in the bucket.
-    Minio,
-    /// Any other server.
-    Other,
-}
+/// Gateways drop the leading slashes of keys in a bucket whose directory has this extended
+/// attribute, as MinIO does. Unlike a new bucket setting, it reaches mirrors of any release.
+pub const DROP_SLASHES_ATTRIBUTE: &str = "user.dfs.drop-leading-slashes";
 
 /// The facts that a version or delete marker had at the server from which it is imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,9 +36,9 @@ pub struct ImportChange {
 /// The content of an [`ImportChange`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum ImportStep {
-    /// Records where the bucket with this directory comes from.
+    /// Records that an import has begun to fill the bucket with this directory.
     #[display("mark the bucket #{_0} as imported")]
-    Source(InodeId, ImportSource),
+    Bucket(InodeId),
     /// Adds a delete marker to a key whose current object meets the condition.
     #[display("import a delete marker for {_0}")]
     Marker(ObjectKey, ObjectCondition, OriginalVersion),

@@ -23,8 +23,8 @@ use dfs_core::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BucketAcl, BucketChange, BucketInfo, BucketName, BucketRefusal, ChangeBucket, CreateBucket,
-    Locking, MakeDirectory, MultipartId, Principal, Privilege, RemoveBucket, RemoveDirectory,
-    Right, Rights, SetBucketOwner, Versioning,
+    DROP_SLASHES_ATTRIBUTE, Locking, MakeDirectory, MultipartId, Principal, Privilege,
+    RemoveBucket, RemoveDirectory, Right, Rights, SetBucketOwner, Versioning,
 };
 use dfs_core::types::id::{CommitNumber, InodeId};
 use dfs_core::types::name::NameBytes;
@@ -337,9 +337,11 @@ pub fn find_bucket(
     expiry_rules.retain(|rule| access.is_signed() && rule.is_enabled && rule.expiry.is_some());
 
     let unaccepted_owner = acceptance::unaccepted_owner(access.view, &access.requester, id)?;
+    let extended = inodes::referred(access.view, id)?.extended;
     Ok(FoundBucket {
         is_unaccepted: Added(unaccepted_owner.is_some()),
-        imported_from: record.imported_from,
+        is_imported: record.is_imported,
+        drops_leading_slashes: Added(extended.0.contains_key(DROP_SLASHES_ATTRIBUTE)),
         info: BUCKETS.referred(access.view, id)?,
         rights,
         has_grant_below,

@@ -7,16 +7,16 @@ use crate::table::MetadataError;
 use crate::tree::object;
 use dfs_core::model::{BucketRefusal, ImportChange, ImportStep, ObjectVersion};
 
-/// Records a bucket's source, or adds a delete marker and returns its id.
+/// Marks a bucket as imported, or adds a delete marker and returns its id.
 pub fn apply(
     tx: &mut Transaction<'_>,
     change: &ImportChange,
 ) -> Result<Option<ObjectVersion>, MetadataError> {
     match &change.step {
-        &ImportStep::Source(directory, source) => {
+        &ImportStep::Bucket(directory) => {
             bucket::existing(&tx.state, directory)?;
             let mut record = tx.get(BUCKET_SETTINGS, directory)?.unwrap_or_default();
-            *record.imported_from = Some(source);
+            *record.is_imported = true;
             tx.put(BUCKET_SETTINGS, directory, &record);
             Ok(None)
         }

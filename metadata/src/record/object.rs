@@ -6,9 +6,9 @@ use dfs_core::limit::BUCKET_ACCEPTANCES_MAX;
 use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::token::TokenSecret;
 use dfs_core::model::{
-    AccessKeyInfo, BucketAcl, BucketSettings, ChecksumKind, Digests, ImportSource, Initiator,
-    KeySecret, Maker, MultipartId, ObjectLock, ObjectProperties, ObjectVersion, Principal,
-    PrivateKey, ReferenceRole, Rights,
+    AccessKeyInfo, BucketAcl, BucketSettings, ChecksumKind, Digests, Initiator, KeySecret, Maker,
+    MultipartId, ObjectLock, ObjectProperties, ObjectVersion, Principal, PrivateKey, ReferenceRole,
+    Rights,
 };
 use dfs_core::types::id::{CommitNumber, InodeId};
 use dfs_core::types::name::NameBytes;
@@ -27,8 +27,8 @@ pub struct SettingsRecord {
     pub detached: Vec<DetachedGrant>,
     /// The rights on the bucket's directory that were granted one by one. A new ACL leaves them.
     pub granted_directly: Added<{ FormatLevel::RELEASE_0_5.0 }, BucketAcl>,
-    /// The kind of server from which the bucket was imported, if it was.
-    pub imported_from: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<ImportSource>>,
+    /// True if an import has begun to fill the bucket.
+    pub is_imported: Added<{ FormatLevel::RELEASE_0_5.0 }, bool>,
 }
 
 /// A grant of a bucket policy that waits for a directory to get its path.

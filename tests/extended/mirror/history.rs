@@ -84,6 +84,20 @@ impl Site {
 }
 
 #[tokio::test]
+async fn a_mirrored_bucket_drops_leading_slashes_like_its_original() {
+    let (source, target) = Site::pair().await;
+    let rule = ExtendedChange { name: DROP_SLASHES_ATTRIBUTE.to_owned(), value: Some(Vec::new()) };
+    let directory = FileTarget::Inode(source.lock_bucket().await);
+    source.admin.tree().set_attributes(directory, Default::default(), Some(rule)).await.unwrap();
+
+    target.mirror_and_verify(&source).await;
+    target.mirror().change(MirrorChange::Promote { is_forced: true }).await.unwrap();
+    target.lock_bucket().await;
+    let found = target.admin.buckets().find(&ROOT.parse().unwrap()).await.unwrap();
+    assert!(*found.drops_leading_slashes);
+}
+
+#[tokio::test]
 async fn a_resync_by_path_leaves_no_grant_on_another_directory() {
     let (mut first, mut second) = Site::pair().await;
     first.put("open/f", bytes(10, 1)).await.unwrap();

@@ -122,7 +122,7 @@ async fn find_or_create(bucket: &mut Bucket<'_>) -> Result<(), Failure> {
     match client.buckets().find(name).await {
         Ok(found) => {
             bucket.directory = Some(found.info.directory);
-            is_known = found.imported_from.is_some();
+            is_known = *found.is_imported;
             if is_known && !has_same_source && !options.buckets.contains(name) {
                 return Err(Failure::refused(
                     "it was imported from another URL; to import into it, name it in the command",
@@ -164,9 +164,11 @@ async fn find_or_create(bucket: &mut Bucket<'_>) -> Result<(), Failure> {
         set_attribute(bucket, SOURCE_ATTRIBUTE, server.endpoint.to_string().into_bytes()).await?;
     }
 
-    let source = if server.is_minio.get() { ImportSource::Minio } else { ImportSource::Other };
     if let Some(directory) = bucket.directory.filter(|_| !is_known && !options.is_dry_run) {
-        client.objects().import(ImportStep::Source(directory, source)).await?;
+        if server.is_minio.get() {
+            set_attribute(bucket, DROP_SLASHES_ATTRIBUTE, Vec::new()).await?;
+        }
+        client.objects().import(ImportStep::Bucket(directory)).await?;
     }
     Ok(())
 }

@@ -148,8 +148,10 @@ pub struct FoundBucket {
     pub is_encrypted: bool,
     /// True if the caller must [accept](crate::model::AcceptBucket) the bucket before it writes.
     pub is_unaccepted: Added<{ FormatLevel::RELEASE_0_5.0 }, bool>,
-    /// The kind of server from which the bucket was imported, if it was.
-    pub imported_from: Added<{ FormatLevel::RELEASE_0_5.0 }, Option<super::ImportSource>>,
+    /// True if an import has begun to fill the bucket.
+    pub is_imported: Added<{ FormatLevel::RELEASE_0_5.0 }, bool>,
+    /// True if its directory has the [attribute](crate::model::DROP_SLASHES_ATTRIBUTE) for that.
+    pub drops_leading_slashes: Added<{ FormatLevel::RELEASE_0_5.0 }, bool>,
 }
 
 /// Requests all settings of a bucket. Needs the `manage` right on it.

@@ -1,16 +1,15 @@
-//! Drops the leading slashes of keys in a bucket that was imported from MinIO.
+//! Drops the leading slashes of keys in a bucket that asks for it, such as one from MinIO.
 //!
 //! MinIO does that, so its applications may write `/a` and read `a`. Other buckets refuse such keys.
 
 use crate::context::Context;
-use dfs_core::wire::metadata::ImportSource;
 use s3s::{S3Result, dto};
 use std::any::Any;
 
 /// Returns the key or prefix that the bucket uses for `name`.
 pub(super) async fn trim<'n>(context: &Context, bucket: &str, name: &'n str) -> S3Result<&'n str> {
-    let is_trimmed = name.starts_with('/')
-        && *context.find_bucket(bucket).await?.imported_from == Some(ImportSource::Minio);
+    let is_trimmed =
+        name.starts_with('/') && *context.find_bucket(bucket).await?.drops_leading_slashes;
     Ok(if is_trimmed { name.trim_start_matches('/') } else { name })
 }
 

@@ -63,11 +63,12 @@ pub async fn prepare<'a>(import: &'a Import<'a>, name: BucketName) -> Result<Buc
 
     find_or_create(&mut bucket).await?;
     if versioning != Versioning::Off {
-        apply(&bucket, BucketChange::Versioning(versioning)).await?;
+        apply_if_different(&bucket, BucketChange::Versioning(versioning)).await?;
     }
     // Locked versions must not arrive without their protection.
     if let Some(xml) = get("object-lock").await?.filter(|xml| xml.contains(">Enabled<")) {
-        apply(&bucket, foreign::setting("object-lock", &xml).map_err(Failure::refused)?).await?;
+        let locking = foreign::setting("object-lock", &xml).map_err(Failure::refused)?;
+        apply_if_different(&bucket, locking).await?;
     }
 
     for setting in [
@@ -338,10 +339,15 @@ impl<'a> Setting<'a> {
     }
 }
 
+async fn apply_if_different(bucket: &Bucket<'_>, change: BucketChange) -> Result<(), Failure> {
+    if digest_now(bucket, &change).await? == SettingDigest::of_value_after(&change) {
+        return Ok(());
+    }
+    apply(bucket, change).await
+}
+
 async fn apply(bucket: &Bucket<'_>, change: BucketChange) -> Result<(), Failure> {
-    if let Some(directory) = bucket.directory.filter(|_| !bucket.import.options.is_dry_run)
-        && digest_now(bucket, &change).await? != SettingDigest::of_value_after(&change)
-    {
+    if let Some(directory) = bucket.directory.filter(|_| !bucket.import.options.is_dry_run) {
         bucket.import.client.buckets().change(directory, change).await?;
     }
     Ok(())

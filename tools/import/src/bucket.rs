@@ -1,10 +1,12 @@
 //! Copies the versions of one bucket, and then compares both sides.
 
+use crate::Import;
+use crate::comparison::Comparison;
+use crate::hidden::Search;
 use crate::listing::{Listing, Version};
 use crate::plan::KeyPlan;
 use crate::version::Original;
 use crate::walk::{KeyHistory, Walk};
-use crate::{Import, hidden};
 use dfs_client::NameBytes;
 use dfs_client::failure::Failure;
 use dfs_core::types::id::InodeId;
@@ -13,8 +15,6 @@ use dfs_core::wire::metadata::*;
 use futures_util::stream::{self, TryStreamExt};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufWriter, Write};
 
 /// Maximum number of keys that are copied at once. The versions of a key follow each other.
 const PARALLEL_KEYS_MAX: usize = 64;
@@ -34,36 +34,47 @@ pub struct Bucket<'a> {
 }
 
 impl Bucket<'_> {
-    /// Copies what is new. Returns true if both sides then have the same versions.
+    /// Copies what is new. Returns true if both sides then list the same versions.
     pub async fn copy(&self) -> Result<bool, Failure> {
         let omissions = || self.import.totals.get().omissions;
         let earlier_omissions = omissions();
 
-        let keys = stream::try_unfold(Walk::new(self), async |mut walk| {
+        let mut walk = Walk::new(self);
+        walk.search = self.import.server.is_minio.get().then(|| Search::new(self));
+        let comparison = RefCell::new(Comparison::new(self)?);
+        let keys = stream::try_unfold(&mut walk, |walk| async move {
             Ok::<_, Failure>(walk.next().await?.map(|history| (history, walk)))
         });
         let copying = keys.try_for_each_concurrent(PARALLEL_KEYS_MAX, async |history| {
+            comparison.borrow_mut().add(&history)?;
             let result = self.copy_key(&history).await;
             self.import.attempt(NameBytes::from(&self.path(&history.key)), result).map(drop)
         });
         copying.await?;
-        if self.import.server.is_minio.get() {
-            hidden::report(self).await?;
+        if let Some(search) = &walk.search {
+            search.report_keys().await?;
         }
 
         for (remark, objects) in self.remarks.take() {
             let objects = count(objects, "object", "objects");
             self.import.observer.report(&format!("note: {}: {remark} ({objects})", self.name));
         }
-        if !self.import.options.is_dry_run
-            && let (differences, Some(first)) = self.compare().await?
+        // A walk that has found no difference needs no second one.
+        if comparison.into_inner().finish()?.is_some()
+            && !self.import.options.is_dry_run
+            && let Some(keys) = self.compare().await?
             && omissions() == earlier_omissions
         {
-            let keys = count(differences, "key", "keys");
-            let cause = format!("{keys} changed during the import, such as {first}; run it again");
-            self.import.omit(&self.name, cause);
+            self.import
+                .omit(&self.name, format_args!("{keys} changed during the import; run it again"));
         }
-        Ok(omissions() == earlier_omissions)
+
+        // A gap may remain in every run, so it must not hold back the lifecycle rules.
+        let is_complete = omissions() == earlier_omissions;
+        if let Some(search) = walk.search {
+            search.report_gaps();
+        }
+        Ok(is_complete)
     }
 
     /// Brings one key up to date. It stops at the first failure, which keeps the order of versions.
@@ -174,40 +185,16 @@ impl Bucket<'_> {
         Ok(())
     }
 
-    /// Lists both sides again, and writes the map of version ids.
-    ///
-    /// Returns the number of keys that differ, and the first of them.
-    async fn compare(&self) -> Result<(u64, Option<NameBytes>), Failure> {
-        let path = &self.import.options.map_directory.join(format!("{}.versions.jsonl", self.name));
-        let mut map = None;
-        if self.versioning != Versioning::Off {
-            map =
-                Some(BufWriter::new(File::create(path).map_err(Failure::cannot("create", path))?));
-        }
-
+    /// Lists both sides again. Returns a description of the keys that differ, if any.
+    async fn compare(&self) -> Result<Option<String>, Failure> {
+        let mut comparison = Comparison::new(self)?;
         let mut walk = Walk::new(self);
-        let (mut differences, mut first) = (0, None);
-        while let Some(KeyHistory { key, originals, local, .. }) = walk.next().await? {
-            let plan = KeyPlan::new(&originals, &local);
-            let is_object = originals.last().is_some_and(|latest| latest.etag.is_some());
-            let differs =
-                if key.ends_with('/') { is_object && local.is_empty() } else { !plan.is_done() };
-            if differs {
-                differences += 1;
-                first.get_or_insert_with(|| NameBytes::from(&key));
-            }
-
-            for (original, copy) in plan.present {
-                if let (Some(map), Some(old), Some(new)) = (&mut map, &original.id, &copy.id) {
-                    let line = serde_json::json!({ "key": key, "old_id": old, "new_id": new });
-                    writeln!(map, "{line}").map_err(Failure::cannot("write", path))?;
-                }
-            }
+        while let Some(history) = walk.next().await? {
+            comparison.add(&history)?;
         }
 
         self.remarks.take();
-        map.as_mut().map_or(Ok(()), Write::flush).map_err(Failure::cannot("write", path))?;
-        Ok((differences, first))
+        comparison.finish()
     }
 
     /// Notes that an object was copied, but differs from its original in this way.

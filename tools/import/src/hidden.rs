@@ -6,15 +6,17 @@
 //! the files on all drives that match a pattern. The patterns here usually match nothing.
 
 use crate::bucket::Bucket;
+use crate::is_fatal;
 use crate::listing::directory_of;
-use crate::{Import, is_fatal};
 use dfs_client::NameBytes;
 use dfs_client::failure::Failure;
 use dfs_client::s3::Request;
 use futures_util::stream::{self, TryStreamExt};
 use rawzip::ZipArchive;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -27,6 +29,8 @@ const DIRECTORY_SUFFIX: &str = "__XLDIR__";
 
 /// Maximum number of places that wait for a search.
 const WAITING_PLACES_MAX: usize = 256;
+/// Number of found keys from which on they no longer wait for the end of the copy.
+const WAITING_KEYS_MAX: usize = 10_000;
 const PARALLEL_SEARCHES_MAX: usize = 8;
 /// Maximum number of objects in one search. MinIO holds all of their paths in memory.
 const OBJECTS_MAX: u64 = 1_000_000;
@@ -35,75 +39,131 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(100);
 /// Maximum size of the files that match one pattern.
 const ARCHIVE_BYTES_MAX: usize = 16 << 20;
 
-/// Reports each hidden key of a bucket as an omission, or notes why it did not search.
-pub async fn report(bucket: &Bucket<'_>) -> Result<(), Failure> {
-    let Import { options, observer, .. } = bucket.import;
-    let result =
-        if options.is_quick { Err(Failure::other("--quick")) } else { search_all(bucket).await };
-    match result {
-        Err(cause) if !is_fatal(&cause) => {
-            let name = &bucket.name;
-            observer.report(&format!(
-                "note: {name}: not searched for keys that MinIO hides ({cause}); {ADVICE}"
-            ));
-            Ok(())
-        }
-        result => result,
-    }
-}
-
-async fn search_all(bucket: &Bucket<'_>) -> Result<(), Failure> {
-    let mut search = Search { bucket, places: Vec::new() };
-    let mut listing = bucket.list_source("");
-    let mut previous: Option<String> = None;
-
-    while let Some(first) = listing.key().await? {
-        let directory = directory_of(&first);
-        if previous.as_ref().is_some_and(|key| key.starts_with(directory)) {
-            previous = listing.take_in(directory).await?;
-            search.add_key(&first).await?;
-            continue;
-        }
-
-        // One pattern covers a directory, unless it would also match the listed keys below it.
-        let mut objects = 0;
-        while let Some(key) = listing.take_in(directory).await? {
-            previous = Some(key);
-            objects += 1;
-        }
-        if listing.key().await?.is_some_and(|next| next.starts_with(directory)) {
-            let mut again = bucket.list_source(directory);
-            while let Some(key) = again.take_in(directory).await? {
-                search.add_key(&key).await?;
-            }
-        } else if objects <= OBJECTS_MAX {
-            search.add(directory).await?;
-        } else {
-            search.give_up(directory);
-        }
-    }
-    search.finish().await
-}
-
-struct Search<'a> {
+/// Searches below the keys of a listing, while they are copied.
+pub struct Search<'a> {
     bucket: &'a Bucket<'a>,
+    previous: Option<String>,
+    /// The number of keys in the directory of `previous`, while it has shown no subdirectory.
+    flat_keys: Option<u64>,
     /// The objects to look below. A directory, which is empty or ends with a slash, stands for all
     /// of its objects.
     places: Vec<String>,
+    /// Each key that was found, after the object that may hide it.
+    found: RefCell<Vec<(String, String)>>,
+    /// The places that were not searched completely.
+    gaps: RefCell<Gaps>,
+    /// True after the source has refused a search.
+    has_failed: bool,
 }
 
-impl Search<'_> {
-    async fn add_key(&mut self, key: &str) -> Result<(), Failure> {
-        if key.ends_with('/') { Ok(()) } else { self.add(key).await }
+#[derive(Default)]
+struct Gaps {
+    count: u64,
+    /// The first place, and its cause.
+    example: Option<String>,
+}
+
+impl<'a> Search<'a> {
+    pub fn new(bucket: &'a Bucket<'a>) -> Search<'a> {
+        Search {
+            bucket,
+            previous: None,
+            flat_keys: None,
+            places: Vec::new(),
+            found: RefCell::default(),
+            gaps: RefCell::default(),
+            has_failed: false,
+        }
     }
 
-    async fn add(&mut self, place: &str) -> Result<(), Failure> {
+    /// Takes the next key of the source's listing, or `None` at its end.
+    pub async fn add(&mut self, key: Option<&str>) -> Result<(), Failure> {
+        if self.has_failed {
+            return Ok(());
+        }
+        match self.advance(key).await {
+            Err(cause) if !is_fatal(&cause) => {
+                self.has_failed = true;
+                self.gaps.take();
+                self.miss("", cause);
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    /// Reports each hidden key as an omission. Call it after the copy.
+    pub async fn report_keys(&self) -> Result<(), Failure> {
+        let Search { bucket, .. } = self;
+        for (obstacle, key) in self.found.take() {
+            // A key is listed if it is in another erasure set than its obstacle, or in a new
+            // directory.
+            if !bucket.import.options.skipped.contains(&bucket.path(&key))
+                && bucket.list_cluster(&key).find(&key).await?.is_empty()
+                && !bucket.list_source(&obstacle).find(&obstacle).await?.is_empty()
+            {
+                let obstacle = NameBytes::from(&obstacle);
+                let cause = format!("MinIO does not list it while {obstacle} has a version");
+                bucket.import.omit(NameBytes::from(&bucket.path(&key)), cause);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports where the search was incomplete. The last run may have lost keys there.
+    pub fn report_gaps(self) {
+        let Bucket { import, name, .. } = self.bucket;
+        let Gaps { count, example: Some(example) } = self.gaps.take() else { return };
+        let others = if count > 1 { format!(", and {} more", count - 1) } else { String::new() };
+        let cause = format!("not searched for keys that MinIO hides: {example}{others}; {ADVICE}");
+
+        if import.options.deletes {
+            import.omit(name, cause);
+        } else {
+            import.observer.report(&format!("note: {name}: {cause}"));
+        }
+    }
+
+    async fn advance(&mut self, key: Option<&str>) -> Result<(), Failure> {
+        let previous = std::mem::replace(&mut self.previous, key.map(str::to_owned));
+        let directory = directory_of(previous.as_deref().unwrap_or_default());
+
+        // One pattern covers a directory, unless it would also match the listed keys below it.
+        match (self.flat_keys.take(), key.filter(|key| key.starts_with(directory))) {
+            (None, _) => {}
+            (Some(keys), Some(key)) if directory_of(key) == directory => {
+                self.flat_keys = Some(keys + 1);
+                return Ok(());
+            }
+            (Some(_), Some(_)) => {
+                let bucket = self.bucket;
+                let mut again = bucket.list_source(directory);
+                while let Some(key) = again.take_in(directory).await? {
+                    self.add_object(&key).await?;
+                }
+            }
+            (Some(..=OBJECTS_MAX), None) => self.add_place(directory).await?,
+            (Some(_), None) => self.miss(directory, "too many objects"),
+        }
+
+        let Some(key) = key else { return self.search_places().await };
+        if previous.as_ref().is_some_and(|previous| previous.starts_with(directory_of(key))) {
+            return self.add_object(key).await;
+        }
+        self.flat_keys = Some(1);
+        Ok(())
+    }
+
+    async fn add_object(&mut self, key: &str) -> Result<(), Failure> {
+        if key.ends_with('/') { Ok(()) } else { self.add_place(key).await }
+    }
+
+    async fn add_place(&mut self, place: &str) -> Result<(), Failure> {
         self.places.push(place.to_owned());
-        if self.places.len() < WAITING_PLACES_MAX { Ok(()) } else { self.finish().await }
+        if self.places.len() < WAITING_PLACES_MAX { Ok(()) } else { self.search_places().await }
     }
 
-    /// Searches the places that wait.
-    async fn finish(&mut self) -> Result<(), Failure> {
+    async fn search_places(&mut self) -> Result<(), Failure> {
         let places = stream::iter(std::mem::take(&mut self.places).into_iter().map(Ok));
         let search = async |place: String| self.look_below(&place).await;
         places.try_for_each_concurrent(PARALLEL_SEARCHES_MAX, search).await
@@ -115,8 +175,14 @@ impl Search<'_> {
 
         // An object's own files are at most two levels below it. `**` would need only one pattern,
         // but matches nothing at all if a name ends with a backslash.
-        let mut paths = self.find(place, &format!("{objects}/*/{METADATA_FILE}")).await?;
-        paths.extend(self.find(place, &format!("{objects}/*/*/*")).await?);
+        let mut paths = BTreeSet::new();
+        for pattern in [format!("{objects}/*/{METADATA_FILE}"), format!("{objects}/*/*/*")] {
+            let Ok(found) = timeout(SEARCH_TIME_MAX, self.find(place, &pattern)).await else {
+                self.miss(place, "it takes too long");
+                break;
+            };
+            paths.extend(found?);
+        }
 
         let mut prefixes = BTreeSet::new();
         for path in &paths {
@@ -141,23 +207,14 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Reports a key that was found below a place, unless it is not missing after all.
+    /// Remembers a key that was found below a place.
     async fn name(&self, place: &str, key: &str) -> Result<(), Failure> {
-        let Search { bucket, .. } = self;
         let depth = place.matches('/').count();
         let end = key.match_indices('/').nth(depth).map_or(key.len(), |(slash, _)| slash);
-        let obstacle = &key[..end];
+        self.found.borrow_mut().push((key[..end].to_owned(), key.to_owned()));
 
-        // A key is listed if it is in another erasure set than its obstacle, or in a new directory.
-        if !bucket.import.options.skipped.contains(&bucket.path(key))
-            && bucket.list_cluster(key).find(key).await?.is_empty()
-            && !bucket.list_source(obstacle).find(obstacle).await?.is_empty()
-        {
-            let obstacle = NameBytes::from(obstacle);
-            let cause = format!("MinIO does not list it while {obstacle} has a version");
-            bucket.import.omit(NameBytes::from(&bucket.path(key)), cause);
-        }
-        Ok(())
+        let is_full = self.found.borrow().len() >= WAITING_KEYS_MAX;
+        if is_full { self.report_keys().await } else { Ok(()) }
     }
 
     /// Returns the paths in the bucket that match a pattern. A directory's ends with a slash.
@@ -165,29 +222,24 @@ impl Search<'_> {
         let Bucket { import, name, .. } = self.bucket;
         let request = Request::new("GET", "minio/admin/v3/inspect-data");
         let request = request.query("volume", name).query("file", pattern);
-        let reading = async {
-            let body = import.server.open(request).await?.into_body();
-            Ok::<_, Failure>(body.collect(ARCHIVE_BYTES_MAX).await)
-        };
-
-        match timeout(SEARCH_TIME_MAX, reading).await.ok().transpose()? {
-            None => self.give_up(place),
-            Some(Ok(response)) => {
+        match import.server.open(request).await?.into_body().collect(ARCHIVE_BYTES_MAX).await {
+            Ok(response) => {
                 let paths = decrypt(&response).and_then(|zip| paths_in(&zip, pattern));
-                return paths.ok_or_else(|| Failure::other("the response has an unknown form"));
+                paths.ok_or_else(|| Failure::other("the response has an unknown form"))
             }
-            Some(Err(cause)) => {
+            Err(cause) => {
                 let cause = format!("cannot name all keys that MinIO hides ({cause}); {ADVICE}");
                 import.omit(NameBytes::from(&self.bucket.path(place)), cause);
+                Ok(BTreeSet::new())
             }
         }
-        Ok(BTreeSet::new())
     }
 
-    fn give_up(&self, place: &str) {
+    fn miss(&self, place: &str, cause: impl Display) {
         let path = NameBytes::from(&self.bucket.path(place));
-        let line = format!("note: {path}: too large to search for keys that MinIO hides; {ADVICE}");
-        self.bucket.import.observer.report(&line);
+        let mut gaps = self.gaps.borrow_mut();
+        gaps.count += 1;
+        gaps.example.get_or_insert_with(|| format!("{path} ({cause})"));
     }
 }
 

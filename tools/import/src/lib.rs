@@ -4,7 +4,7 @@
 //!
 //! 1. For each bucket, `setting` creates it, and `bucket` copies its versions. `walk` joins the
 //!    listings of both sides, `plan` decides about one key, and `version` copies one version.
-//!    `hidden` names the keys that MinIO does not list.
+//!    `hidden` names the keys that MinIO does not list, and `comparison` checks the result.
 //! 2. `identity` adds users, groups, grants and keys.
 //! 3. `setting` copies each bucket's policy and lifecycle rules.
 //!
@@ -15,6 +15,7 @@
 
 mod body;
 mod bucket;
+mod comparison;
 mod export;
 mod hidden;
 mod identity;
@@ -81,7 +82,7 @@ pub trait ImportObserver {
 pub struct ImportTotals {
     /// The number of buckets.
     pub buckets: u64,
-    /// Those of them in which both sides have the same versions.
+    /// Those of them in which both sides list the same versions.
     pub complete_buckets: u64,
     /// The versions and delete markers that this run copied.
     pub copied: u64,

@@ -1,6 +1,7 @@
 //! Walks through a bucket on both sides at once, and returns each key with its versions.
 
 use crate::bucket::Bucket;
+use crate::hidden::Search;
 use crate::listing::{Listing, Version};
 use dfs_client::failure::Failure;
 use tokio::sync::oneshot;
@@ -34,12 +35,21 @@ pub struct Walk<'a> {
     /// The greatest key that the source has listed.
     greatest: String,
     prefixes: Vec<Prefix>,
+    /// Gets each key of the source, also a skipped one.
+    pub search: Option<Search<'a>>,
 }
 
 impl<'a> Walk<'a> {
     pub fn new(bucket: &'a Bucket<'a>) -> Walk<'a> {
         let (source, cluster) = (bucket.list_source(""), bucket.list_cluster(""));
-        Walk { bucket, source, cluster, greatest: String::new(), prefixes: Vec::new() }
+        Walk {
+            bucket,
+            source,
+            cluster,
+            greatest: String::new(),
+            prefixes: Vec::new(),
+            search: None,
+        }
     }
 
     /// Returns the next key that the source has, or that an import has stored.
@@ -81,6 +91,9 @@ impl<'a> Walk<'a> {
             }
         }
 
+        if let Some(search) = &mut self.search {
+            search.add(next.as_deref()).await?;
+        }
         let Some(key) = next else { return Ok(None) };
         let local = if key > self.greatest {
             self.greatest.clone_from(&key);

@@ -227,6 +227,7 @@ fn the_keys_that_minio_hides_are_named() {
         ["/1:", "/2:", "/3/4:", "/5/:", "/6/7/8:", "z/9: MinIO does not list it while mixed/z"];
     assert_eq!(sides.import("", &omissions)["copied"], 7);
     sides.import("--dry-run --skip tree/a/1", &omissions[1..]);
+    sides.import("--delete --quick --skip tree/a", &omissions);
 
     // Another server's bucket of the same name does not replace this one.
     put(source, "/tree/a", "another", &[]);
@@ -235,12 +236,15 @@ fn the_keys_that_minio_hides_are_named() {
     assert!(result.stderr.contains("tree: it was imported from another URL"), "{}", result.stderr);
     assert_eq!(target.get("/tree/a").send().text(), "");
 
-    // A run that cannot search says so.
+    // A run that cannot search says so. The last one fails, but still sets the lifecycle rules.
     administer(
         &sides,
-        "mc admin user add old app app-secret; mc admin policy attach old readwrite --user app",
+        "mc ilm rule add old/tree --expire-days 30
+        mc admin user add old app app-secret; mc admin policy attach old readwrite --user app",
     );
     sides.source = with_key(&sides.source, "app");
     let stderr = CommandResult::run(sides.command(&sides.address, "")).succeeds().stderr;
     assert!(stderr.contains("tree: not searched for keys that MinIO hides"), "{stderr}");
+    sides.import("--delete", &["tree: not searched for keys that MinIO hides"]);
+    assert_eq!(sides.target.get("/tree?lifecycle").send().value("Days"), "30");
 }

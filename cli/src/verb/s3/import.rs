@@ -18,6 +18,7 @@ use std::path::PathBuf;
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli s3 import https://minio.example.org --iam old-iam-info.zip --dry-run
+  dfs-cli s3 import https://minio.example.org --iam old-iam-info.zip --delete
   dfs-cli s3 import https://minio.example.org photos backups
 
 AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY give the key for the source, which is never changed. \

@@ -50,7 +50,7 @@ use dfs_core::wire::metadata::{
     ReportLocatedHost, ReportMirror, ReportWrites, ShowMirror, ShowService, ShowSettings,
     ShowSpace, ShowTime, StartLeases, SurveyCoding, WhoLeads,
 };
-use dfs_core::wire::request::NAMESPACE;
+use dfs_core::wire::request::{NAMESPACE, RequestClass};
 use dfs_engine::raft::{RaftHandle, RequestContext};
 use dfs_metadata::MountOrigin;
 use dfs_supervision::slot::ActorSlot;
@@ -289,8 +289,8 @@ impl<'r> NamespaceServer<'r> {
         };
 
         // Wait for the S3 user's share first, so that the wait counts towards a change's age.
-        let acquisition =
-            self.identity.take_user_permits(client, s3_user.as_deref(), inbound.method);
+        let class = RequestClass::of(inbound.method, &inbound.message);
+        let acquisition = self.identity.take_user_permits(client, s3_user.as_deref(), class);
         let acquisition = timeout_at(inbound.deadline, acquisition);
         match inbound.exchange.keep_alive_while(acquisition).await {
             Ok(Ok(user_permits)) => permits.add(user_permits),

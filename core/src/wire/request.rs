@@ -430,13 +430,17 @@ pub enum RequestClass {
 }
 
 impl RequestClass {
-    /// Returns the class of the namespace request with this number.
+    /// Returns the class of the namespace request with this number and encoded message.
     #[must_use]
-    pub fn of(method: u8) -> RequestClass {
-        let bulk_methods = [ListBuckets::METHOD, ListParts::METHOD, Once::<DeleteObjects>::METHOD];
+    pub fn of(method: u8, message: &[u8]) -> RequestClass {
+        // S3's `DeleteObject` is a batch of one, and costs no more than another change.
+        let is_batch = method == Once::<DeleteObjects>::METHOD
+            && super::decode::<Once<DeleteObjects>>(message)
+                .is_ok_and(|deletion| deletion.request.objects.len() > 1);
+        let is_bulk = is_batch || [ListBuckets::METHOD, ListParts::METHOD].contains(&method);
 
         match NAMESPACE.requirement(method) {
-            _ if bulk_methods.contains(&method) => RequestClass::Bulk,
+            _ if is_bulk => RequestClass::Bulk,
             Some(Requirement::List) => RequestClass::Bulk,
             Some(Requirement::Write | Requirement::Manage) => RequestClass::Write,
             _ => RequestClass::Read,
@@ -516,6 +520,32 @@ macro_rules! requests {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::id::{OperationId, RequestId};
+    use crate::types::time::{ClusterTime, WallTime};
+
+    #[test]
+    fn only_a_deletion_of_several_objects_is_a_bulk_request() {
+        let class_of_deleting = |count| {
+            let object = DeleteObject {
+                key: ObjectKey::new(InodeId(2), "key").unwrap(),
+                version: None,
+                condition: ObjectCondition::default(),
+            };
+            let key = RequestKey {
+                id: RequestId(1),
+                first_tried: ClusterTime(1),
+                time: WallTime(1).into(),
+                operation: OperationId(1),
+                session: None,
+                program: None,
+            };
+            let deletion =
+                DeleteObjects { objects: vec![object; count], bypasses_governance: false };
+            RequestClass::of(Once::<DeleteObjects>::METHOD, &crate::wire::encode(&key.of(deletion)))
+        };
+
+        assert_eq!([1, 2].map(class_of_deleting), [RequestClass::Write, RequestClass::Bulk]);
+    }
 
     /// An unknown request is named `other`, and permitted to every role that uses its service.
     #[test]

@@ -14,8 +14,10 @@ use dfs_core::types::position::LeaderTime;
 use dfs_core::types::time::ClusterTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    Leadership, Once, ServeSigned, ShowSettings, ShowTime, ShownTime, Signer, WhoLeads,
+    ForwardRequest, Leadership, Once, ServeSigned, ShowSettings, ShowTime, ShownTime, Signer,
+    WhoLeads,
 };
+use dfs_core::wire::request::RequestClass;
 use dfs_transport::address::HostAddress;
 use dfs_transport::encoded::{EncodedRequest, ReceivedMessage};
 use dfs_transport::endpoint::Endpoint;
@@ -184,7 +186,7 @@ impl LeaderClient {
             });
 
             let _permit = match &signed {
-                Some(signed) => self.wait_for_share(signed.request.method).await?,
+                Some(signed) => self.wait_for_share(&signed.request).await?,
                 None => None,
             };
 
@@ -208,11 +210,15 @@ impl LeaderClient {
         })
     }
 
-    /// Waits until the S3 user's share allows another request with the number `method`.
-    async fn wait_for_share(&self, method: u8) -> Result<Option<SemaphorePermit<'_>>, ClientError> {
+    /// Waits until the S3 user's share allows another request of this one's class.
+    async fn wait_for_share(
+        &self,
+        request: &ForwardRequest,
+    ) -> Result<Option<SemaphorePermit<'_>>, ClientError> {
         let Some(share) = &self.share else { return Ok(None) };
 
-        let acquisition = share.permits(method).acquire();
+        let acquisition =
+            share.permits(RequestClass::of(request.method, &request.message)).acquire();
         match self.scope.timeout(self.settings.operation_timeout, acquisition).await {
             Ok(Ok(permit)) => Ok(Some(permit)),
             _ => Err(ClientError::Refused(Refusal::Overloaded)),

@@ -28,9 +28,9 @@ impl Default for LeaderShare {
 }
 
 impl LeaderShare {
-    /// Returns the permits for the namespace request with this number.
-    pub(crate) fn permits(&self, method: u8) -> &Semaphore {
-        match RequestClass::of(method) {
+    /// Returns the permits for requests of this class.
+    pub(crate) fn permits(&self, class: RequestClass) -> &Semaphore {
+        match class {
             RequestClass::Bulk => &self.bulk,
             RequestClass::Write => &self.writes,
             RequestClass::Read => &self.reads,

@@ -60,10 +60,10 @@ impl IdentityServer<'_> {
         &self,
         caller: &Caller,
         user: Option<&str>,
-        method: u8,
+        class: RequestClass,
     ) -> Result<UserPermits, Refusal> {
         let Caller::Signed { .. } = caller else { return Ok(Vec::new()) };
-        self.memory.signers.admit(user, RequestClass::of(method)).await
+        self.memory.signers.admit(user, class).await
     }
 
     /// Checks a signer's session token and expiry, and returns its user unless it is anonymous.

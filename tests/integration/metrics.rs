@@ -1,6 +1,6 @@
 //! Tests the metrics that nodes report to Prometheus.
 
-use dfs_tests::cluster::{Cluster, wait_until};
+use dfs_tests::cluster::{Cluster, bytes, wait_until};
 use dfs_tests::metrics::{http_request, metrics, sample, value};
 
 #[test]
@@ -32,4 +32,18 @@ fn every_node_serves_metrics_and_refuses_invalid_requests() {
         sample(&leader_page, "dfs_storage_nodes{state=\"alive\"}") == Some(1.0)
     });
     assert_eq!(value(&leader_page, "dfs_files"), 1.0);
+}
+
+#[test]
+fn large_reads_from_a_local_node_bypass_the_network() {
+    let cluster = Cluster::start(1, 1);
+    let storage = cluster.address("storage-1");
+    let content = bytes(9_000_000, 1);
+    cluster.put("large", &content);
+    assert!(cluster.get("large") == content);
+
+    let reads = "dfs_requests_total{service=\"chunks\",method=\"read_local\",outcome=\"done\"}";
+    wait_until("a read is counted", || sample(&metrics(&storage), reads).is_some());
+    let sent_bytes = value(&metrics(&storage), "dfs_network_bytes_total{direction=\"sent\"}");
+    assert!(sent_bytes < 1_000_000.0, "{sent_bytes}");
 }

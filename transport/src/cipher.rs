@@ -32,6 +32,8 @@ pub enum Purpose {
     Revocations,
     /// A secret, under a key that is agreed with the root key.
     RootSecret,
+    /// The payload of a short circuit, under a key that its receiver has drawn.
+    ShortCircuit,
 }
 
 impl Purpose {
@@ -44,6 +46,7 @@ impl Purpose {
             Purpose::TemporaryFile => b"dfs temporary file\0",
             Purpose::Revocations => b"dfs revocations\0",
             Purpose::RootSecret => b"dfs root secret\0",
+            Purpose::ShortCircuit => b"dfs short circuit\0",
         }
     }
 }

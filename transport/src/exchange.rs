@@ -13,11 +13,13 @@
 mod outcome;
 mod receive;
 mod send;
+mod short_circuit;
 mod timer;
 
 pub use outcome::{ExchangeOutcome, Probe, Traffic};
 pub use receive::ReceiveHalf;
 pub use send::SendHalf;
+pub use short_circuit::{LocalReceiver, LocalSender};
 pub use timer::TransferLimits;
 
 pub(crate) use timer::WaitLimits;
@@ -66,7 +68,7 @@ pub enum CallError {
     /// The stream ended early or contained malformed data. The peer may have executed the request.
     #[error("the connection broke before the response was complete")]
     Broken,
-    /// The large-packet connection was closed, which does not mean that the peer has failed.
+    /// The large-packet connection or the short circuit has failed, but the peer may be well.
     ///
     /// The peer may have executed the request. A retry uses the ordinary connection.
     #[error("the path is not suitable for large packets")]

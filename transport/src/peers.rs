@@ -23,7 +23,7 @@ use crate::endpoint::Shared;
 use crate::exchange::{BiStream, CallError, Exchange, TransferLimits, WaitLimits};
 use crate::frame;
 use crate::lock::Mutex;
-use crate::world::Scope;
+use crate::world::{Scope, World};
 use dfs_core::format::build::Build;
 use dfs_core::types::id::{KeyId, NodeId, Role};
 use dfs_core::wire::Request;
@@ -125,6 +125,12 @@ impl Peers {
     #[must_use]
     pub fn scope(&self) -> &Scope {
         &self.shared.world.scope
+    }
+
+    /// Returns the world of the thread on which these connections run.
+    #[must_use]
+    pub fn world(&self) -> &World {
+        &self.shared.world
     }
 
     /// Returns the build of this program, as its peers see it.

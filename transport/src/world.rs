@@ -93,6 +93,11 @@ pub trait Network: Send + Sync + 'static {
     /// The MTU includes the IP and UDP headers. Later hops may have a smaller one.
     fn route_mtu(&self, address: SocketAddr) -> Option<usize>;
 
+    /// Returns true if transfers within the machine may use Unix sockets. A simulation has none.
+    fn has_unix_sockets(&self) -> bool {
+        false
+    }
+
     /// Resolves a host name to its IP addresses, each with `port`. May block for many seconds.
     ///
     /// # Errors

@@ -24,7 +24,8 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::Role;
 use dfs_core::types::task::TaskName;
 use dfs_core::wire::chunk::{
-    CheckCopies, CopyChunks, HeldChunks, ReadChunks, ReadRanges, WriteChunk, WriteReplica,
+    CheckCopies, CopyChunks, HeldChunks, ReadChunks, ReadLocal, ReadRanges, WriteChunk,
+    WriteReplica,
 };
 use dfs_core::wire::journal::{CloseJournal, SpreadRecord, WriteJournal};
 use dfs_core::wire::request::{CHUNKS, REPLICAS};
@@ -137,7 +138,7 @@ impl TransferServer {
             let TransferServer { reads, checks, primary_writes, replica_writes, .. } = &*self;
             let peer = inbound.peer.clone();
             let is_client_transfer = inbound.service == Service::Chunks
-                && [ReadChunks::METHOD, ReadRanges::METHOD, WriteChunk::METHOD]
+                && [ReadChunks::METHOD, ReadLocal::METHOD, ReadRanges::METHOD, WriteChunk::METHOD]
                     .contains(&inbound.method)
                 && peer.role != Role::Storage;
             let is_forwarded_write =
@@ -149,7 +150,7 @@ impl TransferServer {
             // Box each handler. Otherwise every request's future would be as large as the largest
             // one.
             match (inbound.service, inbound.method) {
-                (Service::Chunks, ReadChunks::METHOD) => {
+                (Service::Chunks, ReadChunks::METHOD | ReadLocal::METHOD) => {
                     Box::pin(read::serve(node, reads.permit(&peer), inbound)).await
                 }
                 (Service::Chunks, ReadRanges::METHOD) => {

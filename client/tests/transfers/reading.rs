@@ -1,9 +1,9 @@
 //! Tests of downloads, also from slow and broken replicas.
 
 use crate::fake::{Cluster, content};
-use crate::finding::{download, upload};
+use crate::finding::{download, request, upload};
 use crate::storage::Fault;
-use dfs_client::{ClientError, ClientSettings, DownloadRequest, ErrorKind};
+use dfs_client::{ClientError, ClientSettings, DownloadRequest, ErrorKind, UploadRequest};
 use dfs_core::types::id::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,6 +20,19 @@ async fn reads_spread_over_the_replicas() {
     let reads: Vec<u32> = cluster.storage.iter().map(|node| node.reads()).collect();
     // Each node serves a third of the reads. On a busy machine, a few late reads are repeated.
     assert!(reads.iter().all(|reads| (10..=20).contains(reads)), "{reads:?}");
+}
+
+#[tokio::test]
+async fn a_node_without_a_short_circuit_is_asked_for_one_only_once() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    let one_chunk = UploadRequest { chunk_size: None, ..request("file") };
+    client.upload(content(256 * 1024), one_chunk).await.unwrap();
+
+    for _ in 0..9 {
+        assert_eq!(download(&client, "file").await.unwrap(), content(256 * 1024));
+    }
+    assert_eq!(cluster.storage.iter().map(|node| node.local_reads()).max(), Some(1));
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use dfs_core::types::id::{ChunkId, ChunkIndex, Epoch, NodeId};
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
     ChunkRead, ChunkWritten, FoundBytes, HeldChunk, HeldChunkList, HeldChunks, ReadAnswer,
-    ReadChunks, ReadTrailer, WriteAnswer, WriteChunk, WriteReply, WriteTrailer,
+    ReadChunks, ReadLocal, ReadTrailer, WriteAnswer, WriteChunk, WriteReply, WriteTrailer,
 };
 use dfs_transport::endpoint::{Dispatch, InboundRequest};
 use dfs_transport::exchange::{CallError, Exchange};
@@ -97,6 +97,8 @@ struct State {
     fault: Fault,
     chunks: BTreeMap<(ChunkId, Epoch), (Bytes, ChunkSums)>,
     reads: Vec<ReadChunks>,
+    /// Number of requests for a short circuit, which the node refuses as release 0.4.0 does.
+    local_reads: u32,
     /// Number of reads whose bytes the node has sent completely.
     finished_reads: u32,
     /// Number of bytes that clients have sent to this node.
@@ -111,6 +113,7 @@ impl Storage {
             fault: Fault::None,
             chunks: BTreeMap::new(),
             reads: Vec::new(),
+            local_reads: 0,
             finished_reads: 0,
             received: 0,
             delay: Duration::ZERO,
@@ -159,6 +162,11 @@ impl Storage {
     /// Returns the number of read requests since the last call of [`Storage::take_reads`].
     pub fn reads(&self) -> u32 {
         u32::try_from(self.state.lock().reads.len()).unwrap()
+    }
+
+    /// Returns the number of requests for a short circuit.
+    pub fn local_reads(&self) -> u32 {
+        self.state.lock().local_reads
     }
 
     /// Returns the number of reads whose bytes the node has sent completely.
@@ -235,6 +243,7 @@ impl Dispatch for RequestHandler {
                 return std::future::pending().await;
             }
 
+            storage.state.lock().local_reads += u32::from(inbound.method == ReadLocal::METHOD);
             let _ = match inbound.method {
                 WriteChunk::METHOD => {
                     storage.writing.send_modify(|writing| *writing += 1);

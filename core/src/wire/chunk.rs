@@ -7,7 +7,7 @@
 //!
 //! **A read** is one stream. The storage node answers each read of a [`ReadChunks`] in order, with
 //! a [`ReadAnswer`], the data and a [`ReadTrailer`]. If a stream ends before a read's trailer, that
-//! read has failed.
+//! read has failed. [`ReadLocal`] gets the same messages, but its data crosses a Unix socket.
 //!
 //! **A read of ranges** ([`ReadRanges`]) gets a [`ReadAnswer`] and the bytes of all its ranges. The
 //! reader may not see the rest of the chunk, so the storage node verifies the bytes for it.
@@ -24,6 +24,7 @@
 use super::membership::StripeSources;
 use super::metadata::GroupPlacement;
 use crate::format::encoding;
+use crate::model::encryption::EncryptionKey;
 use crate::model::refusal::Refusal;
 use crate::model::token::{CopyProof, Permission, StoreKey, Token};
 use crate::types::checksum::{ChunkSums, Digest};
@@ -179,6 +180,18 @@ impl From<ChunkRead> for ReadChunks {
     fn from(read: ChunkRead) -> ReadChunks {
         ReadChunks { reads: vec![read] }
     }
+}
+
+/// Reads parts of chunks from a storage node on the reader's machine, through a short circuit.
+///
+/// A node that cannot reach the reader's socket refuses with [`Refusal::UnknownMethod`], as one of
+/// release 0.4.0 does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadLocal {
+    /// The reads.
+    pub request: ReadChunks,
+    /// Names the reader's socket, and encrypts the data. The reader draws it for this request.
+    pub key: EncryptionKey,
 }
 
 /// The read of one part of a chunk.

@@ -335,6 +335,7 @@ crate::requests! {
         6  write_journal   WriteJournal   => u32               [Client] Token;
         7  close_journal   CloseJournal   => ClosedJournal     [Metadata] Role;
         8  spread_record   SpreadRecord   => ChunkWritten      [Metadata] Token;
+        9  read_local      ReadLocal      => ReadAnswer        [Client, Gateway] Token;
     }
 
     /// Requests to store replicas of chunks. Storage nodes serve them for other storage nodes.

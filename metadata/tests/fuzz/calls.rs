@@ -14,7 +14,7 @@ calls! {
     Once<SetQuota>, ShowUsage, ListUsage, ListOuterLinks, ListQuotas, ShowSpace, AbortUpload, CheckUsage,
     Once<RevokeKey>, ListRevocations, FetchRevocations, ReturnRevocations,
     ListReferences, ListKeptBlobs, LocateOpenBlob, FindReferences, Once<SetReferenceCopies>, Once<Abandon>,
-    WriteChunk, ReadChunks, HeldChunks, CheckCopies, WriteReplica, CopyChunks, DescribeNode, ListDegradedFiles,
+    WriteChunk, ReadChunks, ReadLocal, HeldChunks, CheckCopies, WriteReplica, CopyChunks, DescribeNode, ListDegradedFiles,
     Once<AddUser>, Once<RemoveUser>, Once<SetMembership>, Once<ChangeGrant>, WhoAmI, ShowUser, ListUsers, ListGrants,
     ShowGrants, ListAccess, ShowAccess, CheckWrites,
     ServeSigned, Once<CreateAccessKey>, Once<RevokeAccessKey>, ListAccessKeys, FetchAccessKey, ExportKeySecret,

@@ -8,6 +8,7 @@ mod gateway;
 
 use crate::permissions::all_calls;
 use dfs_core::limit::READ_TOKEN_MS;
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{EndJournal, JournalId, PublicKey};
 use dfs_core::types::checksum::Digest;
@@ -19,7 +20,7 @@ use dfs_core::types::name::FileName;
 use dfs_core::types::time::{ClusterTime, FileTime};
 use dfs_core::types::unit::ChunkSize;
 use dfs_core::wire::chunk::{
-    CheckCopies, ChunkRead, HeldChunks, RangeSupply, ReadChunks, ReadRanges, WriteChunk,
+    CheckCopies, ChunkRead, HeldChunks, RangeSupply, ReadChunks, ReadLocal, ReadRanges, WriteChunk,
 };
 use dfs_core::wire::journal::{OpenJournal, WriteJournal};
 use dfs_core::wire::metadata::*;
@@ -452,6 +453,7 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
     let upload = fixture.upload.blob;
     let group = GroupIndex(0);
     let epoch = Epoch::FIRST;
+    let read = ChunkRead { chunk, epoch, offset: 0, length: 1, token, needs_digests: true };
 
     let path = name(SECRET).join(b"locked").unwrap();
     let name_lock =
@@ -552,17 +554,8 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
             By::Id,
             WriteChunk { placement, index: ChunkIndex(0), length: 1 << 20, patience_ms: 1000 },
         ),
-        case(
-            By::Id,
-            ReadChunks::from(ChunkRead {
-                chunk,
-                epoch,
-                offset: 0,
-                length: 1,
-                token,
-                needs_digests: true,
-            }),
-        ),
+        case(By::Id, ReadChunks::from(read)),
+        case(By::Id, ReadLocal { request: read.into(), key: EncryptionKey([1; 32]) }),
         case(
             By::Id,
             ReadRanges {

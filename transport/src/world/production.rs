@@ -115,6 +115,10 @@ impl Network for UdpNetwork {
         getsockopt(&socket, sockopt::IpMtu).ok()?.try_into().ok()
     }
 
+    fn has_unix_sockets(&self) -> bool {
+        true
+    }
+
     fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         Ok((host, port).to_socket_addrs()?.collect())
     }

@@ -9,15 +9,20 @@
 use super::read_back::check_unreadable;
 use super::{LIMITS, TransferError, on_disk};
 use crate::storage::storage_node::StorageNode;
+use bytes::Bytes;
 use dfs_core::limit::{BLOCK_BYTES, LEAF_BYTES, READS_PER_REQUEST_MAX};
+use dfs_core::model::encryption::EncryptionKey;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::token::Permission;
 use dfs_core::placement::class::DiskClass;
 use dfs_core::types::id::Role;
-use dfs_core::wire::chunk::{ChunkRead, FoundBytes, ReadAnswer, ReadChunks, ReadTrailer};
+use dfs_core::wire::Request;
+use dfs_core::wire::chunk::{
+    ChunkRead, FoundBytes, ReadAnswer, ReadChunks, ReadLocal, ReadTrailer,
+};
 use dfs_engine::chunk_store::{ChunkLeaves, ChunkReader, RecordKey};
 use dfs_transport::endpoint::InboundRequest;
-use dfs_transport::exchange::{CallError, Exchange};
+use dfs_transport::exchange::{CallError, Exchange, LocalSender};
 use dfs_transport::identity::PeerIdentity;
 use std::ops::Range;
 use tokio::time::{Instant, timeout_at};
@@ -25,17 +30,17 @@ use tokio::time::{Instant, timeout_at};
 /// A reply lets other tasks run after this many reads, because cached reads never wait.
 const READS_PER_TURN: usize = 16;
 
-/// Serves one [`ReadChunks`] request.
+/// Serves one [`ReadChunks`] or [`ReadLocal`] request.
 ///
 /// Waits for `permit` first, and holds it until the transfer ends. Stops waiting at the request's
 /// deadline, or when the reader disconnects.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
     let start = Instant::now();
-    let authorized_request = inbound
-        .decode::<ReadChunks>()
-        .and_then(|request| authorize(&node, &inbound.peer, &request).map(|()| request));
-    let reads = match authorized_request {
-        Ok(request) => request.reads,
+    let authorized_request = decode(&inbound).and_then(|(request, key)| {
+        authorize(&node, &inbound.peer, &request).map(|()| (request.reads, key))
+    });
+    let (reads, short_circuit_key) = match authorized_request {
+        Ok(request) => request,
         Err(refusal) => {
             let _ = inbound.exchange.refuse(refusal).await;
             return;
@@ -57,10 +62,17 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
         return;
     };
 
-    let mut reply = Reply { node: &node, exchange, open_chunk: None, listed_chunk: None, bytes: 0 };
-    let outcome = reply.send_all(&reads).await;
-    let Reply { exchange, bytes, .. } = reply;
-    drop(permit);
+    let mut reply = Reply {
+        node: &node,
+        exchange,
+        short_circuit: None,
+        open_chunk: None,
+        listed_chunk: None,
+        bytes: 0,
+    };
+    let outcome = reply.send_all(&reads, short_circuit_key).await;
+    let Reply { exchange, short_circuit, bytes, .. } = reply;
+    drop((short_circuit, permit));
 
     match outcome {
         Ok(()) => {
@@ -85,6 +97,16 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
             tracing::debug!(chunk = %reads[0].chunk, %error, "a read ended early");
         }
     }
+}
+
+/// Returns the reads of a request, and the key of its short circuit if it has one.
+fn decode(inbound: &InboundRequest) -> Result<(ReadChunks, Option<EncryptionKey>), Refusal> {
+    if inbound.method != ReadLocal::METHOD {
+        return Ok((inbound.decode()?, None));
+    }
+
+    let ReadLocal { request, key } = inbound.decode()?;
+    Ok((request, Some(key)))
 }
 
 /// Checks the number of reads, and that each token lets `peer` read the chunk's blob or its group.
@@ -118,6 +140,8 @@ fn key_of(read: &ChunkRead) -> RecordKey {
 struct Reply<'n> {
     node: &'n StorageNode,
     exchange: Exchange,
+    /// Takes the data in place of `exchange`.
+    short_circuit: Option<LocalSender>,
     /// The chunk of the previous read, which the next read may use too.
     open_chunk: Option<(RecordKey, ChunkReader)>,
     /// The last chunk whose block digests were sent.
@@ -128,7 +152,15 @@ struct Reply<'n> {
 
 impl Reply<'_> {
     /// Answers each read in order. A bad chunk fails only its own read.
-    async fn send_all(&mut self, reads: &[ChunkRead]) -> Result<(), TransferError> {
+    async fn send_all(
+        &mut self,
+        reads: &[ChunkRead],
+        short_circuit_key: Option<EncryptionKey>,
+    ) -> Result<(), TransferError> {
+        if let Some(key) = &short_circuit_key {
+            self.short_circuit = Some(LocalSender::connect(self.node.peers.world(), key).await?);
+        }
+
         for (number, read) in (1_usize..).zip(reads) {
             let ChunkRead { chunk, epoch, .. } = *read;
             let outcome = self.send(read).await;
@@ -185,15 +217,13 @@ impl Reply<'_> {
             next_offset += payload.len() as u32;
             siblings.extend(piece.siblings);
             if next_offset >= end {
-                self.exchange.send_payload(payload).await?;
+                self.send_payload(payload).await?;
                 break;
             }
 
             // Read the next piece while sending this one.
-            let (send_result, next_piece) = tokio::join!(
-                self.exchange.send_payload(payload),
-                on_disk(self.node, reader.read_leaves(next_offset..end))
-            );
+            let reading = on_disk(self.node, reader.read_leaves(next_offset..end));
+            let (send_result, next_piece) = tokio::join!(self.send_payload(payload), reading);
             send_result?;
             piece = next_piece.map_err(|error| {
                 tracing::error!(
@@ -212,6 +242,13 @@ impl Reply<'_> {
         self.bytes = self.bytes.saturating_add(length);
         self.open_chunk = Some((key, reader));
         Ok(())
+    }
+
+    async fn send_payload(&mut self, payload: Bytes) -> Result<(), CallError> {
+        match &mut self.short_circuit {
+            Some(sender) => sender.send(&mut self.exchange, &payload).await,
+            None => self.exchange.send_payload(payload).await,
+        }
     }
 
     /// Opens a chunk unless it is open, and reads the first piece of `range`.

@@ -5,40 +5,58 @@
 //!
 //! A node behind NAT or in another network namespace looks remote. With `ip_nonlocal_bind`, every
 //! node looks local. In both cases reads are spread over all replicas.
+//!
+//! Large reads from a local node take a short circuit, unless one to that node has just failed.
 
 use super::peer_health::PeerHealth;
 use dfs_core::types::id::NodeId;
 use dfs_core::wire::NodeAddress;
+use dfs_transport::exchange::LocalReceiver;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{TestSocket, World};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 /// How long the results of address tests are kept. An address can move to another machine.
 const LIFETIME: Duration = Duration::from_secs(60);
+/// Maximum number of short circuits at once. Each needs two file descriptors.
+const SHORT_CIRCUITS_MAX: usize = 64;
 
 /// Remembers which addresses of storage nodes belong to this machine.
 #[derive(Debug)]
-pub(crate) struct Locality(Mutex<TestedAddresses>);
+pub(crate) struct Locality {
+    tested: Mutex<TestedAddresses>,
+    short_circuits: Semaphore,
+}
 
 /// The addresses that reads have used within one [`LIFETIME`], which bounds their number.
 #[derive(Debug)]
 struct TestedAddresses {
     is_local: BTreeMap<IpAddr, bool>,
+    /// The addresses of the nodes to which a short circuit has failed.
+    without_short_circuit: BTreeSet<SocketAddr>,
     expires_at: Instant,
 }
 
 impl TestedAddresses {
     fn new() -> TestedAddresses {
-        TestedAddresses { is_local: BTreeMap::new(), expires_at: Instant::now() + LIFETIME }
+        TestedAddresses {
+            is_local: BTreeMap::new(),
+            without_short_circuit: BTreeSet::new(),
+            expires_at: Instant::now() + LIFETIME,
+        }
     }
 }
 
 impl Locality {
     pub(crate) fn new() -> Locality {
-        Locality(Mutex::new(TestedAddresses::new()))
+        Locality {
+            tested: Mutex::new(TestedAddresses::new()),
+            short_circuits: Semaphore::new(SHORT_CIRCUITS_MAX),
+        }
     }
 
     /// Returns the `holders` on this machine, or no node if one of them may be slow.
@@ -60,8 +78,30 @@ impl Locality {
         if health.may_be_slow(&local_nodes) { Vec::new() } else { local_nodes }
     }
 
+    /// Prepares a short circuit from the node at `address`, if it can have one.
+    pub(crate) fn open_short_circuit(
+        &self,
+        world: &World,
+        address: SocketAddr,
+    ) -> Option<(LocalReceiver, SemaphorePermit<'_>)> {
+        let is_possible = world.network.has_unix_sockets()
+            && self.is_local(world, address)
+            && !self.tested.lock().without_short_circuit.contains(&address);
+        if !is_possible {
+            return None;
+        }
+
+        let permit = self.short_circuits.try_acquire().ok()?;
+        Some((LocalReceiver::listen(world)?, permit))
+    }
+
+    /// Opens no short circuit from the node at `address` for up to one [`LIFETIME`].
+    pub(crate) fn avoid_short_circuit(&self, address: SocketAddr) {
+        self.tested.lock().without_short_circuit.insert(address);
+    }
+
     fn is_local(&self, world: &World, mut address: SocketAddr) -> bool {
-        let mut tested = self.0.lock();
+        let mut tested = self.tested.lock();
         if tested.expires_at <= Instant::now() {
             *tested = TestedAddresses::new();
         }

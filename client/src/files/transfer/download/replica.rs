@@ -15,8 +15,10 @@ use dfs_core::limit::{BLOCK_BYTES, LEAF_BYTES, READS_PER_REQUEST_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::checksum::{ChunkSums, Digest};
 use dfs_core::types::range::ChunkSpan;
-use dfs_core::wire::chunk::{ChunkRead, FoundBytes, ReadAnswer, ReadChunks, ReadTrailer};
-use dfs_transport::exchange::{CallError, Exchange, TransferLimits};
+use dfs_core::wire::chunk::{
+    ChunkRead, FoundBytes, ReadAnswer, ReadChunks, ReadLocal, ReadTrailer,
+};
+use dfs_transport::exchange::{CallError, Exchange, LocalReceiver, TransferLimits};
 use dfs_transport::peers::Destination;
 use dfs_transport::world::Stopwatch;
 use std::sync::Arc;
@@ -26,6 +28,8 @@ use tokio::time::Instant;
 
 /// Maximum number of siblings of one read: only its first and its last block can be incomplete.
 const SIBLINGS_MAX: usize = 2 * (BLOCK_BYTES / LEAF_BYTES - 1) as usize;
+/// The average length of a request's reads from which a short circuit is worth its sockets.
+const SHORT_CIRCUIT_BYTES_MIN: usize = 128 * 1024;
 
 /// The progress of one read from a storage node.
 ///
@@ -212,11 +216,28 @@ struct UnverifiedPart {
 type UnverifiedReply = (Vec<Result<UnverifiedPart, TransferFailure>>, ReadTiming);
 
 impl ReadTransfer {
-    /// Receives the reply. Retries once if the transfer was rerouted.
+    /// Receives the reply. Tries a short circuit first, and retries once if it was rerouted.
     async fn receive(self, client: &ClientContext) -> Result<UnverifiedReply, TransferFailure> {
+        let reads = &self.request.reads;
+        let bytes: usize = reads.iter().map(|read| read.length as usize).sum();
+        if bytes >= reads.len() * SHORT_CIRCUIT_BYTES_MIN
+            && let Some((receiver, _permit)) =
+                client.locality.open_short_circuit(&client.world, self.to.address)
+        {
+            match self.receive_once(client, Some(receiver)).await {
+                Err(TransferFailure::Call(
+                    CallError::Rerouted | CallError::Refused(Refusal::UnknownMethod),
+                )) => {
+                    client.locality.avoid_short_circuit(self.to.address);
+                    self.progress.record_progress();
+                }
+                outcome => return outcome,
+            }
+        }
+
         let mut may_repeat = true;
         loop {
-            match self.receive_once(client).await {
+            match self.receive_once(client, None).await {
                 Err(TransferFailure::Call(CallError::Rerouted)) if may_repeat => {
                     may_repeat = false;
                     // Restart the stall timer for the retry.
@@ -231,12 +252,20 @@ impl ReadTransfer {
     async fn receive_once(
         &self,
         client: &ClientContext,
+        mut short_circuit: Option<LocalReceiver>,
     ) -> Result<UnverifiedReply, TransferFailure> {
         let ReadTransfer { to, request, progress, .. } = self;
         let stall = client.settings.stall_timeout;
         let limits = TransferLimits { silence: stall, stall };
         let queue_timeout = client.settings.operation_timeout;
-        let mut exchange = client.peers.open_transfer(to, request, limits, queue_timeout).await?;
+        let opening = match &short_circuit {
+            Some(receiver) => {
+                let request = ReadLocal { request: request.clone(), key: receiver.key() };
+                client.peers.open_transfer(to, &request, limits, queue_timeout)
+            }
+            None => client.peers.open_transfer(to, request, limits, queue_timeout),
+        };
+        let mut exchange = opening.await?;
         exchange.finish().await?;
 
         let mut parts = Vec::with_capacity(self.parts.len());
@@ -260,7 +289,8 @@ impl ReadTransfer {
             let length = answer.length;
             let sums = expected.check_answer(client, answer, &mut listed_chunk);
             let sums = sums.ok_or(TransferFailure::WrongBytes)?;
-            let bytes = self.receive_bytes(&mut exchange, length, received).await?;
+            let bytes =
+                self.receive_bytes(&mut exchange, short_circuit.as_mut(), length, received).await?;
             received += length;
 
             let ReadTrailer { siblings } = exchange.receive_message().await?;
@@ -306,12 +336,23 @@ impl ReadTransfer {
     async fn receive_bytes(
         &self,
         exchange: &mut Exchange,
+        short_circuit: Option<&mut LocalReceiver>,
         length: u32,
         received: u32,
     ) -> Result<Bytes, CallError> {
-        exchange.expect_payload(u64::from(length));
         let mut bytes = BytesMut::with_capacity(length as usize);
 
+        if let Some(receiver) = short_circuit {
+            while bytes.len() < length as usize {
+                let missing_bytes = length as usize - bytes.len();
+                receiver.receive(exchange, &mut bytes, missing_bytes).await?;
+                self.progress.record_progress();
+                self.progress.set_received(received + bytes.len() as u32);
+            }
+            return Ok(bytes.freeze());
+        }
+
+        exchange.expect_payload(u64::from(length));
         while let Some(piece) = exchange.receive_payload(PIECE_BYTES).await? {
             bytes.extend_from_slice(&piece);
             // Record progress only once per batch of packets. Reading the clock costs more than

@@ -1,19 +1,22 @@
 //! Decides who may go on using a file that has become history.
 //!
 //! Removed and replaced files need rights on history. But a program that has begun to read or write
-//! one must be able to finish with the rights that it began with.
+//! one must be able to finish with the rights that it began with. The cluster does not record opens,
+//! so that holds for everybody whose rights are older than the removal.
 
 use super::requester::Requester;
-use super::{bucket, mark, requester, scope};
+use super::{bucket, grants, mark, requester, scope};
 use crate::cluster::query;
 use crate::record::{
-    ChangeId, ChangeRecord, InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem,
-    TrashRecord,
+    ChangeId, ChangeRecord, InodePlace, InodeRecord, MarkedDirectories, OldVersion, OriginRecord,
+    TrashItem, TrashRecord,
 };
-use crate::state::{CLAIMS, KEPT_AS, KEPT_VERSIONS, SESSIONS, TRASH};
+use crate::state::{CLAIMS, KEPT_AS, KEPT_VERSIONS, ORIGINS, SESSIONS, TRASH};
 use crate::table::{StateError, StateReader};
 use dfs_core::limit::DISPLACED_KEPT_MS;
-use dfs_core::model::{FileTarget, RemovalReason, Right, Rights};
+use dfs_core::model::{
+    CredentialId, FileTarget, GroupMembership, Principal, RemovalReason, Right, Rights,
+};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::time::{ClusterTime, whole_milliseconds};
 use std::cmp::Reverse;
@@ -80,10 +83,16 @@ impl Requester {
         id: ChangeId,
         change: &ChangeRecord,
     ) -> Result<Option<Rights>, StateError> {
-        let item = |marked| TrashRecord::new(TrashItem::Change(id), marked);
         // A link has rights by its name, and none by the marked directories.
-        let marked = change.marked.0.clone().filter(|_| self.link.is_none());
-        marked.map(|marked| self.at_removal(view, &item(marked))).transpose()
+        let Some(marked) = change.marked.0.clone().filter(|_| self.link.is_none()) else {
+            return Ok(None);
+        };
+        let item = TrashRecord::new(TrashItem::Change(id), marked);
+        let rights = self.at_removal(view, &item)?;
+
+        let may_go_on = rights.has(Right::ReadHistory)
+            || self.held_at(view, &item.marked, change.trash.at)?.has(Right::Read);
+        Ok(Some(if may_go_on { rights } else { rights.without(Right::Read.into()) }))
     }
 
     /// Returns the rights to [go on](Use::Begun) with an inode that has no name.
@@ -93,17 +102,21 @@ impl Requester {
         id: InodeId,
         record: &InodeRecord,
     ) -> Result<Rights, StateError> {
-        let may_go_on = self.is_signed()
-            || is_recent(view, removal_time(view, id, record)?)?
-            || self.has_open(view, id)?;
-        if !may_go_on {
+        let limit = if self.is_signed() || self.has_open(view, id)? {
+            Rights::ALL
+        } else if let Some(time) = removal_time(view, id, record)?
+            && is_recent(view, time)?
+        {
+            self.held_at(view, &mark::of_inode(view, id, record)?, time)?
+        } else {
             return Ok(Rights::NONE);
-        }
+        };
+
         if let Some(link) = self.link {
             let paths = scope::paths_of(view, id)?;
             return paths.iter().map(|path| link.at_former(view, path)).collect();
         }
-        Ok(self.at_place(view, id, record)? & (Right::Read | Right::Write))
+        Ok(self.at_place(view, id, record)? & limit & (Right::Read | Right::Write))
     }
 
     /// Returns the right to [go on](Use::Begun) reading an old version.
@@ -112,14 +125,52 @@ impl Requester {
         view: &dyn StateReader,
         old: &OldVersion,
     ) -> Result<Rights, StateError> {
-        if !self.is_signed() && !is_recent(view, Some(old.trash.at))? {
+        if !self.is_signed() && !is_recent(view, old.trash.at)? {
             return Ok(Rights::NONE);
         }
         let item = TRASH.referred(view, old.trash)?;
         if let (Some(link), Some(origin)) = (self.link, &item.origin) {
             return link.at_former(view, origin.name.as_bytes());
         }
-        Ok(self.at_removal(view, &item)? & Right::Read.into())
+        let limit = self.held_at(view, &item.marked, old.trash.at)?;
+        Ok(self.at_removal(view, &item)? & limit & Right::Read.into())
+    }
+
+    /// Returns an upper bound of the rights below `marked` that the requester already had at `time`.
+    ///
+    /// A gateway and the console name only revisions that they have opened, so they have no bound.
+    fn held_at(
+        &self,
+        view: &dyn StateReader,
+        marked: &MarkedDirectories,
+        time: ClusterTime,
+    ) -> Result<Rights, StateError> {
+        if self.is_privileged || self.is_signed() || self.link.is_some() {
+            return Ok(Rights::ALL);
+        }
+        let is_later = |origin: Option<OriginRecord>| origin.is_some_and(|made| made.time > time);
+
+        let mut held = Rights::NONE;
+        for directory in marked.0.iter().copied().chain([InodeId::ROOT]) {
+            for (principal, rights) in grants::on(view, directory)?.0 {
+                if !self.is(&principal) {
+                    continue;
+                }
+                if let Principal::Group(group) = &principal {
+                    let member = GroupMembership { user: self.user.clone(), group: group.clone() };
+                    if is_later(ORIGINS.get(view, CredentialId::Membership(member))?) {
+                        continue;
+                    }
+                }
+
+                for (part, origin) in grants::by_origin(view, directory, &principal, rights)? {
+                    if !is_later(origin) {
+                        held = held | part;
+                    }
+                }
+            }
+        }
+        Ok(held)
     }
 
     /// Returns true if a session of the requester's user has the file open.
@@ -151,7 +202,6 @@ fn removal_time(
 }
 
 /// Returns true while readers may still be busy with what was replaced at `time`.
-fn is_recent(view: &dyn StateReader, time: Option<ClusterTime>) -> Result<bool, StateError> {
-    let Some(time) = time else { return Ok(false) };
+fn is_recent(view: &dyn StateReader, time: ClusterTime) -> Result<bool, StateError> {
     Ok(whole_milliseconds(query::time(view)?.since(time)) < DISPLACED_KEPT_MS)
 }

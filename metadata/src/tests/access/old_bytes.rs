@@ -118,6 +118,41 @@ fn a_read_survives_an_edit_and_a_rename_but_a_copy_needs_history() {
 }
 
 #[test]
+fn only_a_right_from_before_a_removal_lets_a_read_go_on() {
+    let removals: [fn(&mut Machine, &FileInfo); 3] = [
+        |machine, file| drop(machine.send(write(file, 0..30)).unwrap()),
+        |machine, file| drop(machine.send(rewrite(file, 9)).unwrap()),
+        |machine, _| {
+            machine.once(DeleteFile { path: path("home/alice/d/f"), expected: None }).unwrap();
+        },
+    ];
+    let admissions: [fn(&mut Machine); 2] = [
+        |machine| drop(machine.grant("home/alice", user("mallory"), "read-current").unwrap()),
+        |machine| drop(machine.set_member("team", "mallory", true).unwrap()),
+    ];
+
+    for (number, remove) in removals.into_iter().enumerate() {
+        for admit in admissions {
+            let (mut late, file) = with_file();
+            late.grant("home/alice", group("team"), "read-current").unwrap();
+            let mut early = late.clone();
+
+            admit(&mut early);
+            early.wait(1000);
+            remove(&mut early, &file);
+            assert!(can_list_extents(&early, "mallory", &file), "removal {number}");
+
+            remove(&mut late, &file);
+            late.wait(1000);
+            admit(&mut late);
+            assert!(!can_list_extents(&late, "mallory", &file), "removal {number}");
+            let tokens = tokens(&late, "mallory", file.inode, file.blob);
+            assert_eq!(tokens, Tokens::Refused, "removal {number}");
+        }
+    }
+}
+
+#[test]
 fn the_blob_of_an_old_version_is_located_only_where_it_was_replaced() {
     let (mut machine, secret) = with_file();
     let rewritten = machine.send(rewrite(&secret, 9)).unwrap();

@@ -121,6 +121,18 @@ fn an_upload_gives_no_permissions_to_the_group_of_its_directory() {
 }
 
 #[test]
+fn a_copy_of_a_file_without_an_owner_gives_no_permissions_to_the_group_of_its_directory() {
+    needs!();
+    run(r#"mkdir -p s/d; echo a >s/d/f; chmod 640 s/d/f; chmod 750 s/d; $DFS sync s $C/s
+        M=$OLDPWD; mkdir $M/{other,shared}; chgrp 600 $M/{other,shared}; chmod g+s $M/shared
+        for name in other shared; do $DFS cp $C/s/d/f $C/$name/f; $DFS sync $C/s $C/$name/s; done
+        says 'up to date' $DFS sync $C/s $C/other/s
+        has '600 0' $M/other/f; has '600 0' $M/other/s/d/f; has '700 0' $M/other/s/d
+        has '640 0' $M/shared/f; has '640 0' $M/shared/s/d/f; has '750 0' $M/shared/s/d
+        $DFS cp $C/s/d/f $C/s/g; has '640 0' $M/s/g"#);
+}
+
+#[test]
 fn a_restore_takes_back_what_had_no_owner() {
     needs!();
     run(

@@ -1,12 +1,12 @@
-//! Keeps an upload from giving its source's group permissions to the group of a directory.
+//! Keeps a copy from giving its source's group permissions to the group of a directory.
 //!
 //! As on a local disk, a new entry gets its creator's group, or that of a set-group-ID directory.
 //! But if the creator has no UID, the cluster takes the group of any directory. Nobody has asked
 //! for that group, so it gets no more than others do.
 
 use crate::entry::{EntryAttributes, parent};
-use crate::preservation::{Preservation, SET_GROUP_ID};
-use dfs_client::{Client, ClientError, ErrorKind, FileName, InodeId};
+use crate::preservation::{Preservation, SET_GROUP_ID, remove_bits};
+use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId};
 use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{FileOwner, FileTarget, ListEntry};
 use parking_lot::Mutex;
@@ -35,7 +35,7 @@ impl InheritedGroups {
         source: &EntryAttributes,
         preservation: &Preservation,
     ) -> Result<u32, ClientError> {
-        if preservation.copies_everything() || source.group_privileges() == 0 {
+        if !preservation.leaves_group_to_cluster(source) || source.group_privileges() == 0 {
             return Ok(0);
         }
 
@@ -53,6 +53,25 @@ impl InheritedGroups {
             Some(old @ ListEntry::File(_)) => preservation.withheld_bits(source, &old.into()),
             _ => bits,
         })
+    }
+
+    /// Returns a stored file with the permissions that a new copy of it at `name` may have.
+    ///
+    /// # Errors
+    /// The cluster does not respond.
+    pub async fn narrow(
+        &self,
+        client: &Client,
+        name: &FileName,
+        file: &FileInfo,
+        preservation: &Preservation,
+    ) -> Result<FileInfo, ClientError> {
+        let mut source = EntryAttributes::from(file);
+        let bits = Box::pin(self.withheld_bits(client, name, &source, preservation)).await?;
+        remove_bits(&mut source, bits);
+
+        let attributes = source.over(file.attributes);
+        Ok(FileInfo { attributes, extended: source.extended.unwrap_or_default(), ..file.clone() })
     }
 
     async fn owner_in(

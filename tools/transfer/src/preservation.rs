@@ -7,7 +7,8 @@
 //! | between clusters, and with `archive` | everything | everything |
 //!
 //! Without `archive`, an existing root only closes to the users whom its source keeps out. An
-//! upload without it adds no permission for another group than the source's.
+//! upload without it adds no permission for another group than the source's, and neither does a
+//! copy of a stored entry that has no owner.
 //!
 //! Deliberately absent: disks and networks.
 
@@ -192,7 +193,9 @@ impl Preservation {
         source: &EntryAttributes,
         current: &EntryAttributes,
     ) -> EntryAttributes {
-        self.merge(source, current, self.existing)
+        let mut entry = self.merge(source, current, self.existing);
+        remove_bits(&mut entry, self.withheld_bits(source, current));
+        entry
     }
 
     /// Decides the final attributes of the directory at `path`, which may be the root.
@@ -336,7 +339,6 @@ impl Preservation {
         }
         if source.mode.is_some() {
             self.copy_permissions(source, &mut entry);
-            remove_bits(&mut entry, self.withheld_bits(source, current));
         }
         if self.copies_everything() {
             entry
@@ -365,13 +367,22 @@ impl Preservation {
         entry
     }
 
+    /// True if the cluster chooses the group of a copy whose mode was meant for another one.
+    pub(crate) fn leaves_group_to_cluster(&self, source: &EntryAttributes) -> bool {
+        match self.direction {
+            Direction::Upload => !self.is_archive && source.owner.is_some(),
+            Direction::WithinCluster | Direction::BetweenClusters => source.owner.is_none(),
+            Direction::Download(_) => false,
+        }
+    }
+
     /// Returns the bits of the source's mode that `copy` must not gain, because of its group.
     pub(crate) fn withheld_bits(&self, source: &EntryAttributes, copy: &EntryAttributes) -> u32 {
-        let is_plain_upload = matches!(self.direction, Direction::Upload) && !self.is_archive;
-        let has_other_group =
-            source.owner.zip(copy.owner).is_some_and(|(source, copy)| source.group != copy.group);
+        let has_other_group = copy
+            .owner
+            .is_some_and(|copy| source.owner.is_none_or(|source| source.group != copy.group));
 
-        if is_plain_upload && has_other_group {
+        if self.leaves_group_to_cluster(source) && has_other_group {
             source.group_privileges() & !copy.posix_mode().map_or(0, u32::from)
         } else {
             0

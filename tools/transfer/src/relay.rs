@@ -5,6 +5,7 @@
 //! too.
 
 use crate::contents::{StoredFile, StoredSource, read_error};
+use crate::inherited_group::InheritedGroups;
 use crate::preservation::{Direction, Fidelity, Preservation};
 use crate::stored;
 use dfs_client::failure::{Failure, of_upload};
@@ -13,8 +14,8 @@ use dfs_client::{
 };
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    BucketName, BucketRefusal, Digests, EtagPattern, FileType, NewObject, ObjectCondition,
-    ObjectKey, ObjectProperties, OpenObject, PartRange,
+    BucketName, BucketRefusal, Digests, EtagPattern, FileType, ListEntry, NewObject,
+    ObjectCondition, ObjectKey, ObjectProperties, OpenObject, PartRange,
 };
 use tokio::sync::Mutex;
 
@@ -23,6 +24,7 @@ use tokio::sync::Mutex;
 pub struct Relay<'a> {
     from: RelayEnd<'a>,
     to: RelayEnd<'a>,
+    groups: InheritedGroups,
 }
 
 /// One of the two clusters of a relay.
@@ -47,7 +49,7 @@ impl<'a> Relay<'a> {
     pub fn new(from: &'a Client, to: &'a Client) -> Relay<'a> {
         let from = RelayEnd { client: from, last_lookup: Mutex::default() };
         let to = RelayEnd { client: to, last_lookup: Mutex::default() };
-        Relay { from, to }
+        Relay { from, to, groups: InheritedGroups::default() }
     }
 
     /// Copies `file` with its attributes, chunk size and holes to the name in `request`.
@@ -58,6 +60,7 @@ impl<'a> Relay<'a> {
     ) -> Result<FileInfo, Failure> {
         let name = request.name.clone();
         let preservation = Preservation::new(Direction::BetweenClusters, Fidelity::Plain);
+        let file = &self.groups.narrow(self.to.client, &name, file, &preservation).await?;
         let request = UploadRequest {
             attributes: preservation.initial(&file.into()).over(file.attributes),
             preserve: preservation.existing(),
@@ -68,7 +71,9 @@ impl<'a> Relay<'a> {
 
         let copy = async {
             let copy = self.upload(file, request).await?;
-            stored::complete(self.to.client.tree(), &copy, &file.into(), &preservation).await?;
+            let attributes = preservation.of_new(&file.into(), &(&copy).into());
+            let entry = ListEntry::File(copy.clone());
+            stored::set_attributes(self.to.client.tree(), &entry, &attributes).await?;
             Ok(copy)
         };
         Box::pin(copy).await.map_err(|error| match error {

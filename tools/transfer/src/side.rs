@@ -340,7 +340,8 @@ impl ClusterSide {
         let now = world.wall_clock.now();
         let mut initial = preservation.initial(source);
         let withheld_bits = self.groups.withheld_bits(&self.client, &name, source, preservation);
-        remove_bits(&mut initial, Box::pin(withheld_bits).await?);
+        let withheld_bits = Box::pin(withheld_bits).await?;
+        remove_bits(&mut initial, withheld_bits);
         let initial = initial.over(now.into());
 
         let (directory, is_new) =
@@ -354,8 +355,11 @@ impl ClusterSide {
 
         let mut current = EntryAttributes::from(directory.clone());
         let target = if is_new { TargetDirectory::New } else { TargetDirectory::Existing };
-        let DirectoryGoal { attributes, omissions } =
+        let DirectoryGoal { mut attributes, omissions } =
             preservation.of_directory(path, source, &current, target);
+        if is_new {
+            remove_bits(&mut attributes, withheld_bits);
+        }
 
         // Complete a new directory at once: after an interruption, it counts as an existing one.
         let first_change = if is_new && preservation.copies_everything() {

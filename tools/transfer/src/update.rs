@@ -592,8 +592,9 @@ impl<'a> FileUpdates<'a> {
 
         let replace = self.transfer.options.uploading.replace;
         let to = self.implicit_directories.check_parent(side, path).await?.path(name.clone());
+        let source = side.groups.narrow(&side.client, &name, file, &self.preservation).await?;
         let error =
-            match copy_within_cluster(&side.tree, file, to, replace, &self.preservation).await {
+            match copy_within_cluster(&side.tree, &source, to, replace, &self.preservation).await {
                 Ok(copy) => return Ok((copy, Outcome::Copied)),
                 Err(error) => error,
             };

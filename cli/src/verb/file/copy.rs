@@ -28,8 +28,8 @@ use dfs_core::types::unit::ByteCount;
 use dfs_core::wire::metadata::ListEntry;
 use dfs_transfer::operand::{check_distinct, check_target};
 use dfs_transfer::{
-    Direction, Fidelity, Goal, Kept, Options, Preservation, Relay, Side, Transfer, UploadOptions,
-    copy_within_cluster,
+    Direction, Fidelity, Goal, InheritedGroups, Kept, Options, Preservation, Relay, Side, Transfer,
+    UploadOptions, copy_within_cluster,
 };
 use dfs_transport::world::World;
 use std::ffi::OsString;
@@ -272,8 +272,9 @@ impl CopyArgs {
 
         let fidelity = if self.preservation.archive { Fidelity::Archive } else { Fidelity::Plain };
         let preservation = Preservation::new(Direction::WithinCluster, fidelity);
+        let source = InheritedGroups::default().narrow(client, to, file, &preservation).await?;
         let copy =
-            copy_within_cluster(client.tree(), file, to.clone(), self.replace(), &preservation)
+            copy_within_cluster(client.tree(), &source, to.clone(), self.replace(), &preservation)
                 .await
                 .map_err(|error| explain(error, from, to))?;
 

@@ -64,6 +64,13 @@ fn fallocate_fails_if_the_space_is_not_there() {
     );
 }
 
+#[test]
+fn fallocate_never_guesses_and_no_write_into_its_range_is_lost_silently() {
+    needs!("python3");
+    let first = Mounted::new(Cluster::start(1, 1), &["--timeout", "2s"]);
+    first.run_python(&first.mount_again(&[]), "extended/mount/quotas/taken_allocation.py");
+}
+
 /// A `write` that reaches a quota is cut short, and returns the number of bytes really written.
 #[test]
 fn a_large_write_stops_at_a_quota_and_its_count_is_true() {

@@ -1,8 +1,9 @@
 //! Checks that the range of a fallocate(2) fits beside those that this mount has accepted before.
 
 use super::Space;
+use crate::error::errno;
 use crate::inode::Inode;
-use crate::limit::{SPACE_WAIT_MAX, UPDATED_FILES_MAX};
+use crate::limit::UPDATED_FILES_MAX;
 use crate::state::check_free;
 use dfs_client::{ClientError, ErrorKind, FileTarget, InodeId};
 use dfs_core::wire::metadata::{self, QuotaInfo, QuotaKind};
@@ -11,9 +12,9 @@ use rustix::io::Errno;
 use std::ops::Range;
 
 impl Space {
-    /// Promises the holes in a range of a file, or fails with `EDQUOT` or `ENOSPC`.
+    /// Checks that the holes in a range of a file fit, or fails with `EDQUOT` or `ENOSPC`.
     ///
-    /// Without a reply the range counts as fitting, as a write does.
+    /// Unlike a write, it waits for the cluster: no later call would report a wrong guess.
     pub async fn allocate(&self, inode: &Inode, range: Range<u64>) -> Result<(), Errno> {
         let earlier = self.allocations.lock().get(inode.id);
         let allocation = earlier.with(range, &inode.state.lock().plan());
@@ -22,27 +23,30 @@ impl Space {
             return Ok(());
         }
 
-        let scope = &self.context.world.scope;
-        let space = scope.timeout(SPACE_WAIT_MAX, Box::pin(self.request_space(inode))).await;
-        let space = space.ok().and_then(Result::ok);
-        let check = |bytes| space.as_ref().map_or(Ok(()), |space| check_free(bytes, space));
-        check(bytes)?;
+        let space = match Box::pin(self.request_space(inode)).await {
+            // The file is gone, and its next write says so.
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            reply => reply.map_err(errno)?,
+        };
+        check_free(bytes, &space)?;
 
         // Most allocations fit even if all others are unused, and under the same quotas.
         self.allocations.lock().set(inode.id, allocation);
-        if check(self.allocations.lock().unused_bytes()).is_ok() {
+        if check_free(self.allocations.lock().unused_bytes(), &space).is_ok() {
             return Ok(());
         }
 
         let _turn = self.allocation_turn.lock().await;
-        match scope.timeout(SPACE_WAIT_MAX, Box::pin(self.find_shortage(inode, bytes))).await {
-            Ok(Ok(Some(error))) => {
-                self.allocations.lock().set(inode.id, earlier);
+        let error = match Box::pin(self.find_shortage(inode, bytes)).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(error)) => {
                 tracing::info!(file = inode.describe(), "the space is allocated to other files");
-                Err(error)
+                error
             }
-            _ => Ok(()),
-        }
+            Err(error) => errno(error),
+        };
+        self.allocations.lock().set(inode.id, earlier);
+        Err(error)
     }
 
     /// Returns the error for a file's unused `bytes`, if other files were promised that space.

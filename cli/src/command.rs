@@ -20,3 +20,4 @@ pub mod pasted_invitation;
 pub mod preservation;
 pub mod remote_path;
 pub mod runtime;
+pub mod withdrawal;

@@ -1,6 +1,8 @@
 //! Guarantee 102 for syncs that go to a journal: they survive the death of any process.
 
-use dfs_tests::cluster::{Cluster, CommandResult, build, signal, two_clusters, wait_until};
+use dfs_tests::cluster::{
+    Cluster, CommandResult, add_user, build, signal, suspend, two_clusters, wait_until,
+};
 use dfs_tests::mirror::{allow, run, wait_for_file};
 use dfs_tests::mount::{Mounted, wait_for_exit};
 use dfs_tests::needs;
@@ -137,6 +139,26 @@ fn synced_writes_survive_the_death_of_the_mount_of_nodes_and_of_all_at_once() {
     writers.check(Mounted::stored);
 
     assert!(has_replayed(&cluster, &NODES[..3]), "no journal was used");
+}
+
+#[test]
+fn a_withdrawal_names_the_journal_that_it_could_not_close() {
+    needs!("python3");
+    let cluster = Arc::new(Cluster::start(1, 1));
+    let client_file = add_user(&cluster, "guest");
+    let options = ["--cluster", client_file.to_str().unwrap()];
+    let mount = Mounted::start(Arc::clone(&cluster), "home/guest".to_owned(), &options);
+    let writers = Writers::start(mount, [LIBAIO]);
+
+    writers.kill(&[]);
+    let node = cluster.process("storage-1");
+    suspend(node);
+    let result = cluster.run(&["users", "disable", "guest"]);
+    rustix::process::kill_process(node, Signal::CONT).unwrap();
+
+    let warning = result.succeeds().stderr;
+    assert!(warning.contains("journal") && warning.contains("waits for storage-1"), "{warning}");
+    writers.check(Mounted::stored);
 }
 
 #[test]

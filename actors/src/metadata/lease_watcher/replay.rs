@@ -5,6 +5,7 @@
 use crate::metadata::namespace::MetadataParts;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::journal::{Replay, VerifiedRecord, is_sufficient};
+use dfs_core::limit::WITHDRAWAL_WAIT_MAX;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{JournalId, NodeMode};
 use dfs_core::placement::quorum::WriteQuorum;
@@ -25,7 +26,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a storage node may take to list its records, or to copy one.
+/// How long a storage node may take to list its records.
+///
+/// A command that has waited in vain for the journal must find it among the waiting ones.
+const CLOSE_WITHIN: Duration = WITHDRAWAL_WAIT_MAX.saturating_sub(Duration::from_secs(2));
+/// How long a storage node may take to copy a record.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// How long the other nodes may take once the answers suffice. Their lists save copies.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
@@ -139,7 +144,7 @@ fn command_for(journal: BlobNumber, target: &ReplayTarget, replay: &Replay) -> R
 async fn close(node: &MetadataParts, target: &ReplayTarget) -> Answers {
     let registry = node.raft.storage_nodes();
     let peers = node.endpoint.peers();
-    let mut deadline = Instant::now() + ANSWER_WITHIN;
+    let mut deadline = Instant::now() + CLOSE_WITHIN;
     let mut answers = Answers { lists: BTreeMap::new(), awaited: BTreeSet::new() };
 
     let mut calls = FuturesUnordered::new();

@@ -93,7 +93,7 @@ pub struct GrantArgs {
 
 impl GrantArgs {
     pub fn run(self) -> Result<(), Failure> {
-        self.cluster.of([&self.path])?.run(async |_, client| {
+        self.cluster.of([&self.path])?.run_withdrawal(async |_, client| {
             let earlier = if self.exactly { Earlier::Replaced } else { Earlier::Kept };
             let lines = grant(client, &self.path, self.to.principal(), self.allow, earlier).await?;
             lines.into_iter().for_each(note);
@@ -119,7 +119,7 @@ pub struct RevokeArgs {
 
 impl RevokeArgs {
     pub fn run(self) -> Result<(), Failure> {
-        self.cluster.of([&self.path])?.run(async |_, client| {
+        self.cluster.of([&self.path])?.run_withdrawal(async |_, client| {
             let lines = revoke(client, &self.path, self.from.principal(), self.rights).await?;
             lines.into_iter().for_each(note);
             Ok(())

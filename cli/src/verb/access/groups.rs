@@ -87,7 +87,7 @@ impl GroupsArgs {
         | GroupsVerb::List { cluster, .. }
         | GroupsVerb::Remove { cluster, .. }) = &self.verb;
 
-        cluster.run(async |world, client| match &self.verb {
+        cluster.run_withdrawal(async |world, client| match &self.verb {
             GroupsVerb::Add { group, users, .. } => {
                 let new_members =
                     client.users().set_membership(group, users, MembershipChange::Add).await?;

@@ -215,7 +215,7 @@ impl UsersArgs {
         | UsersVerb::Show { cluster, .. }
         | UsersVerb::Remove { cluster, .. }) = &self.verb;
 
-        cluster.run(async |world, client| match &self.verb {
+        cluster.run_withdrawal(async |world, client| match &self.verb {
             UsersVerb::Add(arguments) => arguments.run(world, client).await,
             UsersVerb::Issue(arguments) => arguments.run(world, client).await,
             UsersVerb::Set { user, settings, no_uid, home } => {

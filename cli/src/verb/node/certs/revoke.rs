@@ -4,6 +4,7 @@ use super::owner;
 use crate::command::client_file::own_authority;
 use crate::command::connect::ClusterArgs;
 use crate::command::descent::DescentArgs;
+use crate::command::withdrawal::withdrawing;
 use crate::view::output::{NOTES, note, print};
 use clap::Args;
 use dfs_client::failure::Failure;
@@ -54,7 +55,7 @@ pub struct RevokedArgs {
 impl RevokeArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let client = self.cluster.client(world)?;
-        let result = self.revoke(&client).await;
+        let result = withdrawing(&client, Box::pin(self.revoke(&client))).await;
         client.close().await;
         result
     }

@@ -2,7 +2,9 @@
 
 mod earlier_release;
 
+use dfs_client::{Client, FileName};
 use dfs_core::format::{FormatLevel, LevelRange};
+use dfs_core::model::{IfExists, Quota};
 use dfs_tests::cluster::{Cluster, CommandResult, build, executable, this_build, wait_until};
 
 #[test]
@@ -52,6 +54,39 @@ fn nodes_and_clients_run_with_the_example_settings() {
     wait_until("the node has its zone", || {
         cluster.json(&["nodes"])["storage"][0]["zone"] == "east"
     });
+}
+
+#[test]
+fn finalizing_names_a_quota_that_misses_a_file_with_a_hard_link() {
+    let cluster = Cluster::start(1, 1);
+    cluster.put("outside", b"content");
+    cluster.put("limited/own", b"content");
+
+    // Set the quota without a search for links, as release 0.4.0 did.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let client = Client::connect(cluster.path()).await.unwrap();
+        let name = |text| FileName::new(text).unwrap();
+        let file = client.tree().stat(name("outside")).await.unwrap();
+        client.tree().link(file.inode, name("limited/link"), IfExists::Replace).await.unwrap();
+        let quota = Quota { bytes: Some(1000), files: None };
+        client.tree().set_quota(name("limited"), quota).await.unwrap();
+    });
+
+    for node in ["metadata-1", "storage-1"] {
+        let mut restart = build(env!("CARGO_BIN_EXE_dfs-next-release"));
+        restart.args(["cluster", "restart", node, "--dir"]).arg(cluster.path());
+        CommandResult::run(restart).succeeds();
+    }
+    wait_until("both nodes support the next level", || {
+        cluster.json(&["upgrade", "status"])["lacking"] == serde_json::json!([])
+    });
+
+    let mut finalize = build(env!("CARGO_BIN_EXE_dfs-next-release"));
+    finalize.args(["upgrade", "finalize", "--cluster"]).arg(cluster.path());
+    finalize.arg("--backup").arg(cluster.path().join("backup"));
+    let output = CommandResult::run(finalize).succeeds().stderr;
+    assert!(output.contains("the quota of limited misses limited/link"), "{output}");
 }
 
 /// Tests guarantee A101 (`docs/reference/guarantees.md`).

@@ -2,13 +2,14 @@
 
 use super::meta::backup::back_up;
 use crate::command::connect::ClusterArgs;
+use crate::verb::file::quota::all_quotas;
 use crate::view::output::{note, show};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
 use dfs_client::failure::Failure;
 use dfs_client::report::words::names;
 use dfs_client::report::{NarrowedGrantReport, UpgradeReport};
-use dfs_client::{Client, UpgradeStatus, advice};
+use dfs_client::{Client, ClientError, FileTarget, Tree, UpgradeStatus, advice};
 use dfs_core::format::FormatLevel;
 use dfs_core::types::id::NodeName;
 use dfs_transport::world::World;
@@ -132,7 +133,32 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
             "the upgrade is finalized; save a new backup with {}",
             "meta backup FILE"
         ))
-    })
+    })?;
+
+    if let Err(error) = Box::pin(name_incomplete_quotas(client.tree())).await {
+        let check = advice!("run {} on each directory with a quota", "du");
+        note(format_args!("warning: cannot search the quotas for hard links: {error}; {check}"));
+    }
+    Ok(())
+}
+
+/// Warns of each size limit that misses a file, as release 0.4.0 allowed.
+async fn name_incomplete_quotas(tree: &Tree) -> Result<(), ClientError> {
+    for info in all_quotas(tree).await?.iter().filter(|info| info.quota.bytes.is_some()) {
+        let mut links = tree.outer_links(FileTarget::Inode(info.inode));
+        while let Some(link) = links.next().await? {
+            if !link.is_counted {
+                note(format_args!(
+                    "warning: the quota of {} misses {}, which has a hard link outside; {}",
+                    info.directory.or_root(),
+                    link.name,
+                    advice!("replace the files that {} names there with copies", "du")
+                ));
+                break;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the path of the backup of the new `level`. `given` is the path in `--backup`.

@@ -149,7 +149,7 @@ impl QuotaArgs {
 }
 
 /// Returns all quotas, sorted by directory name.
-async fn all_quotas(tree: &Tree) -> Result<Vec<QuotaInfo>, ClientError> {
+pub async fn all_quotas(tree: &Tree) -> Result<Vec<QuotaInfo>, ClientError> {
     let mut quotas = Vec::new();
     let mut after = None;
 

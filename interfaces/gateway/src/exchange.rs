@@ -342,8 +342,9 @@ impl Exchange {
     ) -> HttpResponse {
         let mut error = match status {
             StatusCode::FORBIDDEN if admission.is_verifying() => s3_error!(SignatureDoesNotMatch),
-            // Once s3s has the secret, it refuses a signature only with 403 or 501. So this
-            // signature is valid. An upgrade of s3s must check that this still holds.
+            // Once s3s has the secret, it refuses a signature only with 403 or 501, except for the
+            // service `sts`, which `guard::check` has refused. So this signature is valid. An
+            // upgrade of s3s must check that this still holds.
             StatusCode::BAD_REQUEST if admission.is_verifying() => {
                 s3_error!(InvalidRequest, "{REFUSED_REGION}")
             }

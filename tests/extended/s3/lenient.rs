@@ -114,6 +114,10 @@ fn a_malformed_head_with_a_wrong_signature_never_runs() {
         assert!(head().send().status >= 400, "{name}: {value}");
         assert!(head().presigned(60).send().status >= 400, "{name}: {value}");
     }
+
+    // For this service, s3s can respond with 400 between its key lookup and its comparison.
+    let other_service = Signer { service: "sts", ..super::guard::signer(&s3, 0) };
+    assert_eq!(s3.head("/odd-heads/a").signed_by(other_service).send().status, 400);
 }
 
 #[test]

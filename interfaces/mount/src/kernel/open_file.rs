@@ -10,7 +10,7 @@ use dfs_core::types::id::History;
 use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_DIRECT, O_RDONLY, O_RDWR, O_TRUNC, O_WRONLY};
 use rustix::io::Errno;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use tokio::time::Instant;
 
 /// How often the idle time after which a handle's read-ahead stops can double.
@@ -39,6 +39,8 @@ pub struct OpenFile {
     pub is_closer_killed: AtomicBool,
     /// Keeps the parts of a direct append in order.
     pub append_turn: tokio::sync::Mutex<()>,
+    /// The number of successful syncs through this handle. Changes only under the write lock.
+    pub syncs: AtomicU64,
     pub opened_at: Instant,
     /// The process that opened the file.
     pub opener: u32,
@@ -91,6 +93,7 @@ impl OpenFile {
             has_failed_write: false.into(),
             is_closer_killed: false.into(),
             append_turn: Default::default(),
+            syncs: 0.into(),
             opened_at: Instant::now(),
             opener: 0,
             newest_process: None,

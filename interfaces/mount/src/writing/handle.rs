@@ -257,7 +257,18 @@ impl Writing {
         durability: Durability,
     ) -> Result<(), Errno> {
         let start = Instant::now();
+        let earlier_syncs = file.syncs.load(Ordering::Relaxed);
         let lock = self.losses.lock_inode(&file.inode).await;
+
+        // Writes and syncs take turns, so a sync that has ended meanwhile contained this write.
+        // Syncing again for the writes since then would split a queue into ever smaller batches.
+        let is_synced = file.syncs.load(Ordering::Relaxed) != earlier_syncs;
+        if is_synced && matches!(cause, StoreCause::Write) {
+            drop(lock);
+            self.kernel.update_cache_after_write(file).await;
+            return file.check();
+        }
+
         {
             let mut state = file.inode.state.lock();
             let is_intact = file.check_with(&state).is_ok();
@@ -284,7 +295,8 @@ impl Writing {
                 Err(error)
             }
             _ if matches!(cause, StoreCause::Sync | StoreCause::Write) => {
-                self.write_back.sync(&file.inode, lock).await.map(drop)
+                let outcome = self.write_back.sync(&file.inode, lock).await;
+                outcome.map(|_lock| _ = file.syncs.fetch_add(1, Ordering::Relaxed))
             }
             _ => self.write_back.store_with(&file.inode, lock, durability).await.map(drop),
         };

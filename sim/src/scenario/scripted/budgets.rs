@@ -24,8 +24,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("With write-back, the files of a small tree share log entries."),
         scripted("budget-full-write-back", 1, 1, full_write_back)
             .shows("With write-back, programs write 2,000 files with at most 300 log entries."),
-        scripted("budget-synced-writes", 3, 3, synced_writes)
-            .shows("A small synced write takes one log entry, and one sync on each disk."),
+        scripted("budget-synced-writes", 3, 3, synced_writes).shows(
+            "A synced write takes one log entry and one sync on each disk, which a queue shares.",
+        ),
         scripted("budget-sqlite-undelegated", 1, 1, sqlite_undelegated)
             .shows("A transaction of SQLite takes six log entries without a delegation."),
         scripted("budget-slow-disk", 1, 3, slow_disk).shows(

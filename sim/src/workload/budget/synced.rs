@@ -9,7 +9,7 @@ use dfs_client::{Client, ClientError, FileChange, FileName, StageRequest, Staged
 use dfs_core::limit::{PENDING_COPY_LEASE_MS, SWEEP_PAUSE_MS};
 use dfs_core::types::id::InodeId;
 use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, UploadTarget};
-use futures_util::future::{FutureExt, try_join_all};
+use futures_util::future::{FutureExt, TryFutureExt, try_join_all};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -47,8 +47,39 @@ impl BudgetTest<'_> {
         for (series, limit) in limits {
             self.meter.expect_at_most(&cost, self.storage_total(series).await?, limit, series);
         }
+
+        self.keep_queue_full(&mount).await?;
         self.unmount(&[mount]).await;
         Ok(())
+    }
+
+    /// Replaces each write of a queue with `O_DSYNC` as soon as it ends, as a guest does.
+    async fn keep_queue_full(&self, mount: &Kernel) -> Verdict {
+        const QUEUE: u64 = 16;
+        const TURNS: u64 = 20;
+
+        let thread = mount.thread(MAIN_THREAD);
+        let access = Access(libc::O_RDWR | libc::O_DIRECT | libc::O_DSYNC);
+        let open_file = thread.open(IMAGE, access).await?;
+        let file = &open_file;
+        let slots = (0..QUEUE).map(|slot| async move {
+            for turn in 0..TURNS {
+                // Let new writes arrive between the steps of the waiting ones.
+                for _ in 0..(slot * 7 + turn * 3) % 5 {
+                    tokio::task::yield_now().await;
+                }
+                let block = (slot * TURNS + turn) * 37 % IMAGE_BLOCKS;
+                file.write(block * BLOCK_BYTES as u64, &[4; BLOCK_BYTES]).await?;
+            }
+            Verdict::Ok(())
+        });
+        let work = try_join_all(slots).map_ok(drop).boxed_local();
+        let cost = self.meter.measure("a full queue of synced writes", work).await?;
+
+        // A write waits for at most the running commit and its own.
+        let commits = cost.count("commit") + cost.count("change_batch");
+        self.meter.expect_at_most(&cost, commits, 2 * TURNS + FIXED_CALLS, "commits");
+        Ok(open_file.close().await?)
     }
 
     /// Runs SQLite in a directory that is not delegated, as if another mount had just read it.

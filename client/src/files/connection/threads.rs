@@ -14,6 +14,7 @@ use dfs_transport::world::{TaskThread, World};
 use futures_util::future::BoxFuture;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Transfers of fewer bytes stay on the client's own thread.
@@ -22,6 +23,8 @@ use tokio::time::Instant;
 const SPREAD_BYTES_MIN: u32 = 256 * 1024;
 /// A transfer counts as fast at this many bytes per second or more.
 const FAST_BYTES_PER_SECOND: f64 = 4e6;
+/// More concurrent transfers than this count as fast if together they are as fast as this many.
+const FAST_PARALLEL_MAX: usize = 8;
 /// Number of fast transfers after which the client starts to use extra threads.
 const FAST_TRANSFERS_MIN: u32 = 4;
 /// Upper limit for the count of fast transfers, so that a few slow ones turn extra threads off.
@@ -103,6 +106,11 @@ impl ExtraThread {
 }
 
 impl Threads {
+    /// Returns the number of transfers that are running on all threads.
+    fn running(&self) -> usize {
+        self.loads.iter().map(|load| load.transfers.value()).sum()
+    }
+
     /// Returns the thread with the fewest transfers. Starts another one if all are busy.
     ///
     /// Until several transfers have been fast, only the client's own thread is used.
@@ -174,11 +182,11 @@ impl ClientContext {
         }
 
         // `_running` counts this transfer in the chosen thread's load until the function returns.
-        let (extra_thread, _running) = {
+        let (extra_thread, _running, running_at_start) = {
             let mut threads = self.threads.0.lock();
             let load = threads.choose(self);
             load.bytes += u64::from(bytes);
-            (load.thread.clone(), load.transfers.enter())
+            (load.thread.clone(), load.transfers.enter(), threads.running())
         };
 
         let started_at = Instant::now();
@@ -193,11 +201,32 @@ impl ClientContext {
         }?;
 
         // Update the count of fast transfers, which decides whether extra threads are used.
-        let is_fast =
-            f64::from(bytes) >= FAST_BYTES_PER_SECOND * started_at.elapsed().as_secs_f64();
-        let count = &mut self.threads.0.lock().fast_transfers;
+        let mut threads = self.threads.0.lock();
+        let is_fast = is_fast(bytes, started_at.elapsed(), threads.running().max(running_at_start));
+        let count = &mut threads.fast_transfers;
         // A slow transfer only halves the count, because it may just have waited for a disk.
         *count = if is_fast { (*count + 1).min(FAST_TRANSFERS_MAX) } else { *count / 2 };
         Ok(outcome)
+    }
+}
+
+/// Returns true if a transfer was fast, as one of `running` that shared the link and the CPU.
+fn is_fast(bytes: u32, time: Duration, running: usize) -> bool {
+    let weight = running.max(FAST_PARALLEL_MAX) as f64 / FAST_PARALLEL_MAX as f64;
+    weight * f64::from(bytes) >= FAST_BYTES_PER_SECOND * time.as_secs_f64()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_transfers_are_fast_if_their_sum_is() {
+        let second = Duration::from_secs(1);
+        assert!(is_fast(4_000_000, second, 1));
+        assert_eq!(
+            [1, 8, 31, 32].map(|running| is_fast(1_000_000, second, running)),
+            [false, false, false, true]
+        );
     }
 }

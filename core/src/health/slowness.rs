@@ -50,6 +50,12 @@ struct Latency {
     last: Duration,
 }
 
+impl Latency {
+    fn recent(&self, now: Duration) -> Option<Duration> {
+        (self.samples >= SAMPLES_MIN && now < self.last + REMEMBERED).then_some(self.average)
+    }
+}
+
 impl PeerLatencies {
     /// Adds a latency to the moving average of a node.
     pub fn record(&mut self, peer: NodeId, latency: Duration, now: Duration) {
@@ -64,13 +70,20 @@ impl PeerLatencies {
 
     /// Returns the average latency of each node that has at least [`SAMPLES_MIN`] recent
     /// measurements.
+    pub fn recent(&self, now: Duration) -> impl Iterator<Item = (NodeId, Duration)> {
+        self.0.iter().filter_map(move |(peer, entry)| Some((*peer, entry.recent(now)?)))
+    }
+
+    /// Returns one node's latency from [`recent`](Self::recent).
     #[must_use]
-    pub fn recent(&self, now: Duration) -> BTreeMap<NodeId, Duration> {
-        let entries = self
-            .0
-            .iter()
-            .filter(|(_, entry)| entry.samples >= SAMPLES_MIN && now < entry.last + REMEMBERED);
-        entries.map(|(peer, entry)| (*peer, entry.average)).collect()
+    pub fn recent_of(&self, peer: NodeId, now: Duration) -> Option<Duration> {
+        self.0.get(&peer)?.recent(now)
+    }
+
+    /// Returns the lowest latency in [`recent`](Self::recent), or zero.
+    #[must_use]
+    pub fn quickest(&self, now: Duration) -> Duration {
+        self.recent(now).map(|(_, latency)| latency).min().unwrap_or_default()
     }
 
     /// Returns the nodes that take far longer than the quickest one to acknowledge small writes.
@@ -78,11 +91,8 @@ impl PeerLatencies {
     /// A mistake only changes which replica is the primary, so a small difference is enough.
     #[must_use]
     pub fn slow_primaries(&self, now: Duration) -> Vec<NodeId> {
-        let latencies = self.recent(now);
-        let quickest = latencies.values().min().copied().unwrap_or_default();
-        let limit = quickest * SLOW_FACTOR + SLOW_PRIMARY_DIFFERENCE;
-
-        let slow_nodes = latencies.into_iter().filter(|(_, latency)| *latency > limit);
+        let limit = self.quickest(now) * SLOW_FACTOR + SLOW_PRIMARY_DIFFERENCE;
+        let slow_nodes = self.recent(now).filter(|(_, latency)| *latency > limit);
         slow_nodes.map(|(node, _)| node).take(SLOW_PEERS_REPORTED_MAX).collect()
     }
 }
@@ -139,8 +149,8 @@ impl ReplicaLatencies {
     /// [`SLOW_PEERS_REPORTED_MAX`].
     #[must_use]
     pub fn slow(&self, now: Duration) -> Vec<SlowPeer> {
-        let copies = self.copies.recent(now);
-        let round_trips = self.round_trips.recent(now);
+        let copies: BTreeMap<_, _> = self.copies.recent(now).collect();
+        let round_trips: BTreeMap<_, _> = self.round_trips.recent(now).collect();
         let usual_copy = lower_median(&copies);
         let usual_round_trip = lower_median(&round_trips);
         let usual = PeerTimes::new(usual_copy, usual_round_trip);

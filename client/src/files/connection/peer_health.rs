@@ -209,32 +209,30 @@ impl PeerHealth {
 
         let now = self.started.elapsed();
         let records = self.records.lock();
-        let mut latencies =
-            records.first_byte.recent(now).into_iter().chain(records.mebibyte.recent(now));
-        latencies.any(|(node, latency)| nodes.contains(&node) && is_slow(latency, Duration::ZERO))
+        let latencies = nodes.iter().flat_map(|node| {
+            [records.first_byte.recent_of(*node, now), records.mebibyte.recent_of(*node, now)]
+        });
+        latencies.flatten().any(|latency| is_slow(latency, Duration::ZERO))
     }
 
     /// Returns the ranks of the nodes that were slow or failed recently. All others are good.
     pub(crate) fn ranks(&self) -> BTreeMap<NodeId, PeerRank> {
         let now = self.started.elapsed();
         let records = self.records.lock();
-        // Get each node's recent times to the first byte and to the first MiB. A node is slow
-        // relative to the quickest one.
-        let first_byte = records.first_byte.recent(now);
-        let mebibyte = records.mebibyte.recent(now);
-        let quickest = |latencies: &BTreeMap<_, Duration>| {
-            latencies.values().min().copied().unwrap_or_default()
-        };
-        let quickest_first_byte = quickest(&first_byte);
-        let quickest_mebibyte = quickest(&mebibyte);
+        let quickest_first_byte = records.first_byte.quickest(now);
+        let quickest_mebibyte = records.mebibyte.quickest(now);
 
-        // A node that served only small reads is compared by the time to the first byte.
-        let slow_nodes = first_byte.iter().filter(|(node, first_byte)| match mebibyte.get(node) {
-            Some(mebibyte) => is_slow(*mebibyte, quickest_mebibyte),
-            None => is_slow(**first_byte, quickest_first_byte),
+        // A node is slow relative to the quickest one. One that served only small reads is compared
+        // by the time to the first byte.
+        let slow_nodes = records.first_byte.recent(now).filter(|(node, first_byte)| match records
+            .mebibyte
+            .recent_of(*node, now)
+        {
+            Some(mebibyte) => is_slow(mebibyte, quickest_mebibyte),
+            None => is_slow(*first_byte, quickest_first_byte),
         });
         let mut ranks: BTreeMap<_, _> =
-            slow_nodes.map(|(node, _)| (*node, PeerRank::Slow)).collect();
+            slow_nodes.map(|(node, _)| (node, PeerRank::Slow)).collect();
 
         // Add the failed nodes last, so that `Failed` overrides `Slow`.
         for (times, rank) in

@@ -1,7 +1,8 @@
 //! Makes users, groups, grants and access keys from MinIO's IAM export.
 //!
 //! Nobody gets more than the export names. So grants are on the imported buckets and never on the
-//! root, and a user or group that exists here with other access is left alone.
+//! root, and a user or group that exists here with other access is left alone. Nor does a run
+//! give back what is on the cluster's revocation list.
 
 use crate::Import;
 use crate::export::{IamExport, Mapping, ServiceAccount};
@@ -9,9 +10,10 @@ use crate::listing::parse_time;
 use crate::policy::{inherits, standard_text};
 use dfs_client::failure::Failure;
 use dfs_client::s3::Request;
-use dfs_client::{ClientError, FileName, MembershipChange, NameBytes};
+use dfs_client::{ClientError, FileName, MembershipChange, NameBytes, advice};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::policy::{IdentityRights, identity_rights};
+use dfs_core::types::id::InodeId;
 use dfs_core::types::time::WallTime;
 use dfs_core::wire::metadata::*;
 use std::collections::BTreeMap;
@@ -36,16 +38,13 @@ pub struct Identities<'a> {
     pub buckets: &'a [BucketName],
     /// The buckets of this run. Only they get grants.
     pub imported: Vec<&'a BucketName>,
+    /// The cluster's revocation list before this run.
+    pub revoked: Vec<Revoked>,
 }
 
 impl Identities<'_> {
     pub async fn copy(&self) -> Result<(), Failure> {
         let Identities { import, export, .. } = self;
-        let mut groups = BTreeMap::new();
-        for name in export.groups.keys() {
-            let rights = import.attempt(subject("group", name), self.copy_group(name).await)?;
-            groups.extend(rights.map(|rights| (name.as_str(), rights)));
-        }
 
         // MinIO's root user is not in the export. Nor is a later user, who may have fewer rights.
         let account = import.server.text(Request::new("GET", "minio/admin/v3/accountinfo")).await;
@@ -54,6 +53,17 @@ impl Identities<'_> {
             && key.token.is_none()
             && !export.users.contains_key(&key.id)
             && !export.service_accounts.contains_key(&key.id);
+        for user in import.client.users().list().await? {
+            let result = self.withdraw_if_gone(&user, is_root).await;
+            import.attempt(subject("user", &user.name), result)?;
+        }
+
+        let mut groups = BTreeMap::new();
+        for name in export.groups.keys() {
+            let rights = import.attempt(subject("group", name), self.copy_group(name).await)?;
+            groups.extend(rights.map(|rights| (name.as_str(), rights)));
+        }
+
         let root = is_root.then_some((&key.id, &key.secret, "enabled"));
         let users = export.users.iter().map(|(name, user)| (name, &user.secret_key, &*user.status));
 
@@ -81,6 +91,54 @@ impl Identities<'_> {
         Ok(())
     }
 
+    /// Disables an imported user whom the source has removed, or reports that its keys still work.
+    ///
+    /// Unless the run `is_root`, the user may be MinIO's root, whom no export has.
+    async fn withdraw_if_gone(&self, user: &UserInfo, is_root: bool) -> Result<(), Failure> {
+        let Import { client, server, options, observer, .. } = self.import;
+        let name = &user.name;
+        if self.export.users.contains_key(name)
+            || *name == server.key.id
+            || user.settings.is_disabled
+            || self.earlier_key(name, name).await?.is_none()
+            || !self.has_grant_in_buckets(user).await?
+        {
+            return Ok(());
+        }
+        if !options.deletes || !is_root {
+            return Err(Failure::refused(
+                "the export lacks it, but its keys still work here; \
+                 --delete with the key of MinIO's root disables it",
+            ));
+        }
+
+        if !options.is_dry_run {
+            let users = client.users();
+            for group in user.groups.iter().filter(|group| self.export.groups.contains_key(*group))
+            {
+                let names = std::slice::from_ref(name);
+                users.set_membership(group, names, MembershipChange::Remove).await?;
+            }
+            users.set_disabled(name, true).await?;
+        }
+        observer
+            .report(&format!("note: user {name}: the export lacks it, so --delete disables it"));
+        Ok(())
+    }
+
+    /// Returns false for a user who came from another source.
+    async fn has_grant_in_buckets(&self, user: &UserInfo) -> Result<bool, Failure> {
+        for principal in user.principals().filter(|principal| !principal.is_public()) {
+            for grant in self.import.client.grants().of(&principal).await? {
+                let path = String::from_utf8_lossy(&grant.name);
+                if self.buckets.iter().any(|name| path.split('/').next() == Some(name.as_str())) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// Gives a group its grants, and returns them. Its members join later.
     async fn copy_group(&self, name: &str) -> Result<DirectoryRights, Failure> {
         if self.export.groups[name].status != "enabled" {
@@ -92,12 +150,16 @@ impl Identities<'_> {
         let principal = Principal::Group(name.to_owned());
         let is_reserved =
             principal.is_public() || [ADMINISTRATORS, OBSERVERS, SNAPSHOTTERS].contains(&name);
-        let has_strangers = self.import.client.users().list().await?.iter().any(|user| {
-            user.groups.iter().any(|group| group == name) && !self.is_member(&user.name, name)
-        });
-        if is_reserved || has_strangers || !Principal::is_name(name) {
+        if is_reserved || !Principal::is_name(name) {
             let cause =
                 "the name is invalid or in use here, so its members get grants of their own";
+            return Err(Failure::refused(cause));
+        }
+        let stranger = self.import.client.users().list().await?.into_iter().find(|user| {
+            user.groups.iter().any(|group| group == name) && !self.is_member(&user.name, name)
+        });
+        if let Some(user) = stranger {
+            let cause = format!("{} is a member here, but not in the export", user.name);
             return Err(Failure::refused(cause));
         }
 
@@ -161,6 +223,11 @@ impl Identities<'_> {
 
         // The user's own grants are those that no group gives.
         rights.retain(|path, own| groups.iter().all(|(_, shared)| shared.get(path) != Some(own)));
+        let mut new_groups = Vec::from_iter(groups.iter().map(|(group, _)| **group));
+        new_groups.retain(|group| {
+            let is_member = existing.iter().flat_map(|user| &user.groups).any(|own| own == group);
+            !is_member && self.may_join(name, group)
+        });
         let key = parse_key(name, secret);
         if key.is_err()
             && let Some(old) = self.earlier_key(name, name).await?
@@ -181,12 +248,25 @@ impl Identities<'_> {
             if has_all && existing.is_none_or(|user| user.buckets_max == 0) {
                 import.client.buckets().set_limit(name, BUCKETS_MAX).await?;
             }
-            for (group, _) in groups {
+            for group in new_groups {
                 users.set_membership(group, &[name.to_owned()], MembershipChange::Add).await?;
             }
         }
         self.grant(&principal, &rights).await?;
         self.add_key(key, name, KeyLimits::default()).await
+    }
+
+    /// Returns false, and reports it, if the user was removed from the group here.
+    fn may_join(&self, user: &str, group: &str) -> bool {
+        let has_left = self.revoked.iter().any(|entry| {
+            matches!(entry, Revoked::Privilege { privilege: Privilege::Membership(old), .. }
+                if old.user == user && old.group == group)
+        });
+        if has_left {
+            let cause = format!("it was removed from the group {group} here");
+            self.import.omit(subject("user", user), cause);
+        }
+        !has_left
     }
 
     async fn copy_service_account(
@@ -269,6 +349,13 @@ impl Identities<'_> {
                     return Ok(());
                 }
             }
+        } else if self
+            .revoked
+            .iter()
+            .any(|old| matches!(old, Revoked::AccessKey(old, _) if *old == id))
+        {
+            let cause = advice!("its key was revoked here; {} adds it again", "s3 key import");
+            return Err(Failure::refused(cause));
         }
 
         if !options.is_dry_run {
@@ -357,8 +444,9 @@ impl Identities<'_> {
     }
 
     async fn grant(&self, principal: &Principal, rights: &DirectoryRights) -> Result<(), Failure> {
-        let client = self.import.client;
-        for (path, rights) in rights.iter().filter(|_| !self.import.options.is_dry_run) {
+        let Import { client, options, .. } = self.import;
+        let present = client.grants().of(principal).await?;
+        for (path, rights) in rights {
             let (bucket, below) = path.split_once('/').unwrap_or_default();
             let Some(bucket) = self.imported.iter().find(|name| name.as_str() == bucket) else {
                 continue;
@@ -366,7 +454,12 @@ impl Identities<'_> {
 
             let result = async {
                 let directory = FileName::new(path.trim_suffix('/')).map_err(ClientError::from)?;
-                if client.tree().find(directory.clone()).await?.is_none() {
+                let mut withheld = Rights::NONE;
+                if let Some(found) = client.tree().find(directory.clone()).await? {
+                    let held = present.iter().find(|grant| grant.directory == found.inode());
+                    let missing = rights.without(held.map_or(Rights::NONE, |grant| grant.rights));
+                    withheld = missing & self.revoked_rights(found.inode(), principal);
+                } else if !options.is_dry_run {
                     let key =
                         ObjectKey::new(client.buckets().find(bucket).await?.info.directory, below)?;
                     let (condition, extended) = Default::default();
@@ -375,16 +468,35 @@ impl Identities<'_> {
                         .put_directory(&PutDirectory { key, condition, extended })
                         .await?;
                 }
-                client.grants().grant(directory, principal.clone(), *rights).await
+
+                let rights = rights.revoke(withheld);
+                if !rights.is_empty() && !options.is_dry_run {
+                    client.grants().grant(directory, principal.clone(), rights).await?;
+                }
+                Ok::<_, ClientError>(withheld)
             };
             let subject = format!(
                 "{}: grant on {}",
                 subject(principal.kind(), principal.name()),
                 NameBytes::from(path)
             );
-            self.import.attempt(subject, result.await.map_err(Failure::from))?;
+            let withheld = self.import.attempt(&subject, result.await.map_err(Failure::from))?;
+            if let Some(rights) = withheld.filter(|rights| !rights.is_empty()) {
+                self.import
+                    .omit(subject, format_args!("{} was revoked here", rights.words().join(",")));
+            }
         }
         Ok(())
+    }
+
+    fn revoked_rights(&self, inode: InodeId, grantee: &Principal) -> Rights {
+        let all = self.revoked.iter().filter_map(|entry| match entry {
+            Revoked::Rights { directory, principal, rights, .. } => {
+                (*directory == inode && principal == grantee).then_some(*rights)
+            }
+            _ => None,
+        });
+        all.collect()
     }
 
     /// Returns what policies allow one user, and reports what they allow beyond that.

@@ -188,7 +188,8 @@ impl Import<'_> {
             // Policies still cover the earlier grants on these buckets.
             let all = [all, gone].concat();
             let imported = buckets.iter().map(|(bucket, _)| &bucket.name).collect();
-            Identities { import: self, export, buckets: &all, imported }.copy().await?;
+            let revoked = self.client.admin().revocations().await?;
+            Identities { import: self, export, buckets: &all, imported, revoked }.copy().await?;
         }
 
         for (bucket, is_complete) in &buckets {

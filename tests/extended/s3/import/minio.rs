@@ -210,6 +210,54 @@ fn nobody_gets_more_than_minio_gives() {
 }
 
 #[test]
+fn a_later_run_gives_back_nothing_that_either_side_has_revoked() {
+    let Some((sides, _minio)) = start() else { return };
+    let Sides { source, target, .. } = &sides;
+    administer(
+        &sides,
+        "mc mb old/data
+        for user in keyless narrowed leaver gone stayer; do
+            mc admin user add old $user $user-secret
+        done
+        for user in keyless narrowed; do mc admin policy attach old readwrite --user $user; done
+        mc admin group add old team leaver gone stayer
+        mc admin policy attach old readwrite --group team",
+    );
+    put(source, "/data/file", "text", &[]);
+    let line = "--iam old-iam-info.zip";
+    sides.import(line, &[]);
+
+    for command in [
+        "s3 key revoke keyless",
+        "revoke data --user narrowed --allow write",
+        "groups remove team leaver",
+    ] {
+        target.cluster.run(&Vec::from_iter(command.split(' '))).succeeds();
+    }
+    let omissions =
+        ["keyless: its key was revoked", "narrowed: grant on data", "leaver: it was removed"];
+    sides.import(line, &omissions);
+
+    administer(&sides, "mc admin user rm old gone");
+    let stderr = CommandResult::run(sides.command(&sides.address, line)).stderr;
+    assert!(stderr.contains("not imported: user gone: the export lacks it"), "{stderr}");
+    sides.import(&format!("{line} --delete"), &omissions);
+
+    for (id, method, status) in [
+        ("keyless", "GET", 403),
+        ("narrowed", "GET", 200),
+        ("narrowed", "PUT", 403),
+        ("leaver", "GET", 403),
+        ("gone", "GET", 403),
+        ("stayer", "GET", 200),
+        ("chief", "GET", 200),
+    ] {
+        let response = with_key(target, id).request(method, "/data/file").send();
+        assert_eq!(response.status, status, "{id} {method}");
+    }
+}
+
+#[test]
 fn the_keys_that_minio_hides_are_named() {
     let Some((mut sides, _minio)) = start() else { return };
     let Sides { source, target, .. } = &sides;

@@ -44,6 +44,13 @@ class Modules(unittest.TestCase):
         self.assertEqual(shell.run("-c", script, str(program.UNAVAILABLE)), "again\n")
         self.assertRaises(program.Failure, shell.run, "-c", script, str(program.NOT_FOUND))
 
+    def test_only_a_repeated_command_may_find_its_effect(self) -> None:
+        shell = program.Program("old", "sh", None)
+        exists = program.ALREADY_EXISTS
+        script = f"mkdir {self.root}/effect && exit {program.UNAVAILABLE}; exit {exists}"
+        shell.run("-c", script, done=exists)
+        self.assertRaises(program.Failure, shell.run, "-c", script, done=exists)
+
     def test_a_digest_ignores_holes_but_not_positions(self) -> None:
         gap = 3 * entry.BLOCK_BYTES + 5000
         with self.write("sparse").open("wb") as file:

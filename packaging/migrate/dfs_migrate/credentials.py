@@ -83,6 +83,7 @@ def reissue(sides: Sides, old: Setup, known: dict[str, str]) -> None:
 
 def invite(program: Program, directory: Path, role: str, name: str) -> None:
     """Writes an invitation, or a client file if the cluster has its own certificate authority."""
+    # A repeated command may leave a spare credential, whose secret nobody has received.
     if any(item["kind"] == "issuer" for item in program.objects("certs", "list")):
         kind = "admin" if role == "admin" else "user"
         invitation = program.run("invite", kind, name, f"--for={INVITATION_VALIDITY}")

@@ -21,6 +21,7 @@ R = TypeVar("R")
 # The number of commands, files or requests that are in progress at once.
 WORKERS = 8
 NOT_FOUND = 3
+ALREADY_EXISTS = 4
 UNAVAILABLE = 5
 # The pauses in seconds before a command is repeated, if its cluster did not respond.
 RETRY_PAUSES = (0.5, 4, 15)
@@ -142,16 +143,22 @@ class Program:
             raise Failure(message.rstrip(), result.returncode, result.stdout or "")
         return result.stdout or ""
 
-    def run(self, *arguments: str) -> str:
-        """Repeats a command while the cluster is busy. A migration runs thousands of them."""
-        for pause in RETRY_PAUSES:
+    def run(self, *arguments: str, done: int | None = None) -> str:
+        """Repeats a command while the cluster is busy. A migration runs thousands of them.
+
+        An attempt without a response may have taken effect. So a second effect must do no harm, or
+        the cluster must refuse it with the exit code `done`, which then counts as success.
+        """
+        pauses = list(RETRY_PAUSES)
+        while True:
             try:
                 return self.start(arguments)
             except Failure as failure:
-                if failure.code != UNAVAILABLE:
+                if failure.code == done and len(pauses) < len(RETRY_PAUSES):
+                    return ""
+                if failure.code != UNAVAILABLE or not pauses:
                     raise
-            time.sleep(pause)
-        return self.start(arguments)
+            time.sleep(pauses.pop(0))
 
     def objects(self, *arguments: str) -> list[Json]:
         """Returns all objects that a command prints with `--json`."""
@@ -181,7 +188,7 @@ class Program:
         """Mounts the cluster or one of its directories. Every change is durable when it returns."""
         # An interrupted run can have left a mount behind, which may no longer respond.
         if is_mounted(point):
-            self.run("umount", str(point))
+            self.start(["umount", str(point)])
         point.mkdir(parents=True, exist_ok=True)
 
         options = ["--dirsync" if writes else "--read-only", "--shared"]
@@ -190,7 +197,8 @@ class Program:
         try:
             yield str(point)
         finally:
-            self.run("umount", str(point))
+            # A second attempt could hide that the first has lost writes.
+            self.start(["umount", str(point)])
 
 
 def is_mounted(point: Path) -> bool:

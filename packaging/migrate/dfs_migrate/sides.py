@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 
-from .program import Program
+from .program import ALREADY_EXISTS, NOT_FOUND, Program
 from .state import State
 
 # The names of the temporary user, and of the temporary directories, begin with this.
@@ -34,7 +34,7 @@ def opened(state: State, old: Program, new: Program) -> Iterator[Sides]:
         for program in (old, new):
             remove_helpers(program)
             stack.callback(remove_helpers, program)
-            program.run("users", "add", helper, "--no-home", "--no-file")
+            program.run("users", "add", helper, "--no-home", "--no-file", done=ALREADY_EXISTS)
             program.run("grant", "/", "--user", helper, "--allow", "all")
 
         old_mount = stack.enter_context(old.mounted(state.directory / "old"))
@@ -46,4 +46,4 @@ def opened(state: State, old: Program, new: Program) -> Iterator[Sides]:
 def remove_helpers(program: Program) -> None:
     for user in program.objects("users", "list"):
         if user["name"].startswith(PREFIX):
-            program.run("users", "remove", user["name"], "--yes")
+            program.run("users", "remove", user["name"], "--yes", done=NOT_FOUND)

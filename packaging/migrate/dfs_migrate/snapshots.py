@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
-from .program import Program, is_within, note, path_of, remote
+from .program import ALREADY_EXISTS, Program, is_within, note, path_of, remote
 from .sides import Sides
 from .tree import Trees, find_directory, make_directories
 
@@ -91,7 +91,7 @@ def copy(sides: Sides, granted: set[str], users: set[str]) -> None:
 
         author = [f"--by={snapshot.user}"] if snapshot.user in users else []
         arguments = [remote(snapshot.directory), snapshot.name, f"--taken={snapshot.time}"]
-        sides.new.run("snapshot", "create", *arguments, *author)
+        sides.new.run("snapshot", "create", *arguments, *author, done=ALREADY_EXISTS)
 
 
 def mark(sides: Sides, snapshot: Snapshot, source: str, directory: str) -> None:

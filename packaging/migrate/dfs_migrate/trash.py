@@ -66,9 +66,12 @@ def open_scratch(sides: Sides, program: Program) -> None:
 
 
 def drop_scratch(sides: Sides, program: Program, mount: str) -> None:
+    scratch = remote(sides.scratch)
     if status_of(os.path.join(mount, sides.scratch)):
-        program.run("delete", "--recursive", "--yes", remote(sides.scratch))
-        program.run("purge", "--recursive", "--yes", remote(sides.scratch))
+        program.run("delete", "--recursive", "--yes", scratch, done=NOT_FOUND)
+    # An interrupted run may have only deleted it.
+    if program.object("list", "--deleted", "--limit=1", f"--prefix={sides.scratch}/")["deleted_files"]:
+        program.run("purge", "--recursive", "--yes", scratch, done=NOT_FOUND)
 
 
 def rescue(sides: Sides, is_version: Callable[[str, str, str], bool]) -> None:

@@ -146,9 +146,10 @@ def check_result(old: Machine, new: Machine, has_snapshots: bool) -> None:
 
     # An older version is in the trash once, even if the old trash lacks it, as that of 0.1.0 does.
     older = [("hidden/away", 14), ("report", 6), ("report", 17)]
-    removed = [file for file in deleted_files(old, "history/") if file not in older]
+    edited = [("edited", 11)]
+    removed = [file for file in deleted_files(old, "history/") if file not in older + edited]
     assert set(removed) == {("twice", 7)}, removed
-    for bucket, files in [("paused", older), ("history", older + removed)]:
+    for bucket, files in [("paused", [*older, ("same", 4)]), ("history", edited + older + removed)]:
         found = deleted_files(new, f"{bucket}/")
         assert found == files, found
 

@@ -162,7 +162,14 @@ def add_buckets(old: Machine, mount: Path) -> None:
     removed = s3.put_object(Bucket="history", Key="twice", Body=b"removed")["VersionId"]
     s3.put_object(Bucket="history", Key="twice", Body=b"current")
     s3.delete_object(Bucket="history", Key="twice", VersionId=removed)
+    # An older version whose revision is not its id.
+    write(mount / "history/edited", b"first")
+    write(mount / "history/edited", b" write", 5)
+    s3.put_object(Bucket="history", Key="edited", Body=b"current")
     s3.put_bucket_versioning(Bucket="paused", VersioningConfiguration={"Status": "Suspended"})
+    # A file in the trash that has the bytes of the null version.
+    for _ in range(2):
+        s3.put_object(Bucket="paused", Key="same", Body=b"same")
     rule = {"ID": "tidy", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}}
     rules = [rule | {"Expiration": {"Days": 30}}]
     s3.put_bucket_lifecycle_configuration(Bucket="history", LifecycleConfiguration={"Rules": rules})

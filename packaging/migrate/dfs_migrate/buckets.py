@@ -1,11 +1,11 @@
 """Carries buckets with `s3 import`, and compares their settings and versions through S3."""
 
-import hashlib
 import heapq
 import itertools
 import json
 import os
 import stat
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from xml.etree import ElementTree
@@ -69,24 +69,17 @@ def linked_objects(program: Program, buckets: dict[str, Json]) -> list[str]:
     return [path for path, file in files if file["links"] > 1 and path.split("/")[0] in buckets]
 
 
-def is_version(
-    gateway: Gateway | None, buckets: dict[str, Json], path: str, revision: str, copy: str
-) -> bool:
-    """Returns true if a file in the old trash is still a version of its object."""
-    versioning = buckets.get(path.partition("/")[0], {}).get("versioning", "off")
-    is_file = stat.S_ISREG(os.lstat(copy).st_mode)
-    if not gateway or versioning == "off" or not is_text(path) or not is_file:
-        return False
+def older_versions(gateway: Gateway | None, buckets: dict[str, Json], path: str) -> Counter[str]:
+    """Counts the older versions of an object by the SHA-256 digests of their bytes."""
+    bucket, _, key = path.partition("/")
+    digests: Counter[str] = Counter()
+    if not gateway or buckets.get(bucket, {}).get("versioning", "off") == "off" or not is_text(key):
+        return digests
 
-    # A version's id is the number of its commit. Only its bytes identify the null version.
-    commit = int(revision.partition("@")[2])
-    if gateway.send("HEAD", path, {"versionId": f"{commit:016x}"}).status == 200:
-        return True
-    null = gateway.send("GET", path, {"versionId": "null"}, hashes_body=True)
-    if null.status != 200:
-        return False
-    with open(copy, "rb") as file:
-        return null.body.decode() == hashlib.file_digest(file, "sha256").hexdigest()
+    for version in itertools.takewhile(lambda one: one["Key"] == key, gateway.versions(bucket, key)):
+        if version["kind"] == "Version" and version["IsLatest"] != "true":
+            digests[gateway.read("GET", path, version["VersionId"]).body.decode()] += 1
+    return digests
 
 
 def is_text(path: str) -> bool:
@@ -184,14 +177,12 @@ class Buckets:
         if version["kind"] == "DeleteMarker":
             return facts
 
-        query = {"versionId": version["VersionId"]}
         method = "HEAD" if version["IsLatest"] == "true" else "GET"
-        reply = gateway.send(method, path, query, hashes_body=True)
-        if reply.status != 200:
-            raise Failure(f"cannot read {path} at {gateway.endpoint}: status {reply.status}")
+        reply = gateway.read(method, path, version["VersionId"])
         facts |= {name: text for name, text in reply.headers.items() if name.startswith(HEADERS)}
         facts["contents"] = reply.body.decode()
-        facts["tags"] = setting(gateway.document(path, query | {"tagging": ""}))
+        query = {"versionId": version["VersionId"], "tagging": ""}
+        facts["tags"] = setting(gateway.document(path, query))
         return facts
 
 

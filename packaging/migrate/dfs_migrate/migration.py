@@ -84,8 +84,8 @@ class Migration:
             credentials.check_secrets(options.secrets, self.gateways[0])
 
         source = self.gateways[0] if self.gateways else None
-        is_version = partial(buckets.is_version, source, self.setup.buckets)
-        self.once("rescue", lambda: trash.rescue(both, is_version))
+        older_versions = partial(buckets.older_versions, source, self.setup.buckets)
+        self.once("rescue", lambda: trash.rescue(both, older_versions))
         default = int(self.setup.settings["replication"])
         self.replicas: dict[str, int] = self.once("replicas", lambda: replicas.scan(both, default))
         sparse = self.once(

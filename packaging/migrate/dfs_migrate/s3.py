@@ -105,9 +105,16 @@ class Gateway:
             raise Failure(f"cannot read /{path} at {self.endpoint}: {cause}")
         return reply.body if reply.status == 200 else b""
 
-    def versions(self, bucket: str) -> Iterator[Json]:
+    def read(self, method: str, path: str, version: str) -> Reply:
+        """Returns the headers of a version, and the SHA-256 digest of the reply's body."""
+        reply = self.send(method, path, {"versionId": version}, hashes_body=True)
+        if reply.status != 200:
+            raise Failure(f"cannot read {path} at {self.endpoint}: status {reply.status}")
+        return reply
+
+    def versions(self, bucket: str, prefix: str = "") -> Iterator[Json]:
         """Yields all versions and delete markers, by key and newest first."""
-        query = {"versions": "", "encoding-type": "url"}
+        query = {"versions": "", "encoding-type": "url", "prefix": prefix}
         while True:
             page = ElementTree.fromstring(self.document(bucket, query) or "<missing/>")
             for element in page:

@@ -74,28 +74,44 @@ def drop_scratch(sides: Sides, program: Program, mount: str) -> None:
         program.run("purge", "--recursive", "--yes", scratch, done=NOT_FOUND)
 
 
-def rescue(sides: Sides, is_version: Callable[[str, str, str], bool]) -> None:
+def rescue(sides: Sides, older_versions: Callable[[str], Counter[str]]) -> None:
     """Saves the old cluster's trash, and records it in the order of deletion.
 
-    The trash also lists a bucket's older versions, and their import lists them again. `is_version`
-    recognises those by their path, revision and saved copy.
+    The trash also lists a bucket's older versions, and their import lists them again. Only their
+    bytes identify them: a revision changes with each write, but a version's id does not.
     """
     note("saving the files in the trash")
     open_scratch(sides, sides.old)
     sides.state.clear("trash")
 
-    def save(numbered: tuple[int, Json]) -> None:
-        number, item = numbered
-        record = {"path": path_of(item["name"]), "operation": item["operation"]}
-        if item["type"] != "directory":
-            copy = fetch(sides, sides.old, sides.old_mount, item)
-            if not copy or is_version(record["path"], item["revision"], copy):
-                return
-            record |= {"inode": item["id"], "revision": item["revision"]}
-            record["description"] = entry.describe(copy)
-        sides.state.put("trash", f"{10**15 - item['removed_ms']:016}-{number:012}", record)
+    def save(group: tuple[str, list[tuple[int, Json]]]) -> None:
+        path, numbered = group
+        versions = older_versions(path)
+        for number, item in numbered:
+            record = {"path": path, "operation": item["operation"]}
+            if item["type"] != "directory":
+                copy = fetch(sides, sides.old, sides.old_mount, item)
+                if not copy or (item["type"] == "file" and take_version(versions, copy)):
+                    continue
+                record |= {"inode": item["id"], "revision": item["revision"]}
+                record["description"] = entry.describe(copy)
+            # The listing has the later removals of a name first, also within one millisecond.
+            sides.state.put("trash", f"{10**15 - item['removed_ms']:016}-{10**12 - number:013}", record)
 
-    list(in_parallel(save, enumerate(items(sides.old))))
+    groups = itertools.groupby(enumerate(items(sides.old)), lambda pair: path_of(pair[1]["name"]))
+    list(in_parallel(save, ((path, list(numbered)) for path, numbered in groups)))
+
+
+def take_version(versions: Counter[str], copy: str) -> bool:
+    """Removes one version with the bytes of a file. Returns false if none is left."""
+    if not versions.total():
+        return False
+    with open(copy, "rb") as file:
+        digest = hashlib.file_digest(file, "sha256").hexdigest()
+    if not versions[digest]:
+        return False
+    versions[digest] -= 1
+    return True
 
 
 def batches(records: Iterable[Json]) -> Iterator[list[Json]]:

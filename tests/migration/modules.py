@@ -51,6 +51,10 @@ class Modules(unittest.TestCase):
         shell.run("-c", script, done=exists)
         self.assertRaises(program.Failure, shell.run, "-c", script, done=exists)
 
+    def test_the_state_must_be_private(self) -> None:
+        self.root.chmod(0o755)
+        self.assertRaises(program.Failure, State, self.root)
+
     def test_a_digest_ignores_holes_but_not_positions(self) -> None:
         gap = 3 * entry.BLOCK_BYTES + 5000
         with self.write("sparse").open("wb") as file:

@@ -206,6 +206,7 @@ def use_release_2(old: Machine) -> None:
         # 0.1.0 did not record homes.
         "users set bob --home people/bob --quota 2GiB --files 777 --object-lock 90d",
         "users add dave --no-file",
+        "s3 key create --user dave",
         "users disable dave",
         "groups add snapshotters alice",
         "snapshot create home monday",

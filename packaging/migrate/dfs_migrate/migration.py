@@ -122,12 +122,13 @@ class Migration:
         note("setting the attributes of objects and directories")
         self.buckets.trees().copy()
 
-        note("copying the replica counts, grants, credentials, quotas and schedules")
+        note("copying the replica counts, grants, quotas, credentials and schedules")
         replicas.copy_directories(both, self.replicas)
         replicas.copy_files(both)
         setup.copy_grants(old, new)
-        credentials.reissue(both, old, self.options.secrets)
+        # A disabled user's key must never work.
         setup.copy_limits(old, self.homes, new)
+        credentials.reissue(both, old, self.options.secrets)
         snapshots.hold(both)
         setup.start_background_work(old, new)
 

@@ -46,24 +46,26 @@ def copy_directories(sides: Sides, settings: dict[str, int]) -> None:
             set_count(sides, path, count)
 
 
-def differing_files(sides: Sides) -> Iterator[tuple[str, Json]]:
-    """Yields the old files whose copies have another count."""
+def differing_files(sides: Sides) -> Iterator[tuple[str, Json, bool]]:
+    """Yields the old files that have no copy with the same count, and whether they have one at all."""
     sides.state.clear("replicas")
     for path, file in sides.new.files():
         sides.state.put("replicas", path, file["replication"])
     for path, file in sides.old.files():
-        if sides.state.get("replicas", path) not in (None, file["replication"]):
-            yield path, file
+        if (count := sides.state.get("replicas", path)) != file["replication"]:
+            yield path, file, count is not None
 
 
 def copy_files(sides: Sides) -> None:
-    files = differing_files(sides)
-    list(in_parallel(lambda item: set_count(sides, item[0], item[1]["replication"]), files))
+    files = ((path, file["replication"]) for path, file, exists in differing_files(sides) if exists)
+    list(in_parallel(lambda file: set_count(sides, *file), files))
 
 
 def differences(sides: Sides, settings: dict[str, int]) -> Iterator[str]:
     for path, count in settings.items():
         if not find_directory(sides.new_mount, path) or count_of(sides.new, path) != count:
             yield f"{path}: new files do not get {count} copies"
-    for path, file in differing_files(sides):
-        yield f"{path}: does not have {file['replication']} copies"
+    # The listings also show a file that a mount does not.
+    for path, file, exists in differing_files(sides):
+        cause = f"does not have {file['replication']} copies" if exists else "not in the new listing"
+        yield f"{path}: {cause}"

@@ -21,6 +21,9 @@ class State:
 
     def __init__(self, directory: Path) -> None:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        # It gets an administrator's mounts of both clusters, and new secrets.
+        if directory.stat().st_mode & 0o077:
+            raise Failure(f"other users can enter {directory}; name a new or private directory")
         self.directory = directory.resolve()
         self._lock_file = (directory / "lock").open("w")
         try:

@@ -10,6 +10,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
@@ -38,9 +39,11 @@ for path in filter(None, sys.stdin.buffer.read().split(b"\0")):
 
 
 def items(program: Program) -> Iterator[Json]:
+    """Yields the trash by name. No item expires before its time `expires`."""
+    began = time.time()
     for item in program.listing("deleted_files", "--deleted"):
         if not item["name"].startswith(PREFIX):
-            yield item
+            yield item | {"expires": began + item["restorable_ms"] / 1000}
 
 
 def fetch(sides: Sides, program: Program, mount: str, item: Json) -> str | None:
@@ -51,9 +54,9 @@ def fetch(sides: Sides, program: Program, mount: str, item: Json) -> str | None:
         if not status_of(path):
             program.run("undelete", "--id", item["revision"], "--to", remote(name))
     except Failure as failure:
-        if failure.code == NOT_FOUND:
+        if failure.code == NOT_FOUND and time.time() >= item["expires"]:
             return None
-        # Another name of the same file was faster.
+        # An earlier attempt, or another name of the same file, was faster.
         if not status_of(path):
             raise
     return path
@@ -94,6 +97,7 @@ def rescue(sides: Sides, older_versions: Callable[[str], Counter[str]]) -> None:
                 if not copy or (item["type"] == "file" and take_version(versions, copy)):
                     continue
                 record |= {"inode": item["id"], "revision": item["revision"]}
+                record["expires"] = item["expires"]
                 record["description"] = entry.describe(copy)
             # The listing has the later removals of a name first, also within one millisecond.
             sides.state.put("trash", f"{10**15 - item['removed_ms']:016}-{10**12 - number:013}", record)
@@ -199,7 +203,7 @@ def put_back(sides: Sides) -> None:
 
 
 def differences(sides: Sides) -> Iterator[str]:
-    """Yields a line for each saved file that the new cluster cannot restore exactly."""
+    """Yields a line for each file that only the old cluster can restore exactly."""
     note("comparing the trash")
     root = os.stat(sides.new_mount)
     open_scratch(sides, sides.new)
@@ -216,7 +220,8 @@ def differences(sides: Sides) -> Iterator[str]:
         os.utime(sides.new_mount, ns=(root.st_atime_ns, root.st_mtime_ns))
 
     for _, record in sides.state.items("trash"):
-        if "revision" in record:
+        # In a long migration, the copy expires too.
+        if "revision" in record and record["expires"] > time.time():
             key = fingerprint(record["path"], record["description"])
             present[key] -= 1
             if present[key] < 0:

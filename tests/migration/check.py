@@ -138,18 +138,19 @@ def is_public(url: str) -> bool:
         return False
 
 
-def check_result(old: Machine, new: Machine, has_snapshots: bool) -> None:
+def check_result(old: Machine, new: Machine, is_recent: bool) -> None:
+    """`is_recent` is false for the data of 0.1.0 alone, which has no snapshots."""
     with old.mounted() as old_mount, new.mounted() as new_mount:
         snapshots = ["team/.snapshots/before", "team/.snapshots/after", ".snapshots/everything"]
-        for path in ["", *snapshots * has_snapshots]:
+        for path in ["", *snapshots * is_recent]:
             assert archive(old_mount / path) == archive(new_mount / path), f"/{path} differs"
 
     # An older version is in the trash once, even if the old trash lacks it, as that of 0.1.0 does.
     older = [("hidden/away", 14), ("report", 6), ("report", 17)]
-    edited = [("edited", 11)]
+    edited, same = ([("edited", 11)], [("same", 4)]) if is_recent else ([], [])
     removed = [file for file in deleted_files(old, "history/") if file not in older + edited]
     assert set(removed) == {("twice", 7)}, removed
-    for bucket, files in [("paused", [*older, ("same", 4)]), ("history", edited + older + removed)]:
+    for bucket, files in [("paused", older + same), ("history", edited + older + removed)]:
         found = deleted_files(new, f"{bucket}/")
         assert found == files, found
 
@@ -182,7 +183,7 @@ def check_result(old: Machine, new: Machine, has_snapshots: bool) -> None:
     assert new.json("stat public/uploaded")["replication"] == 1
     assert new.json("stat team/files/many/7")["replication"] == 3
 
-    if has_snapshots:
+    if is_recent:
         diary = new.run("cat home/.snapshots/monday/alice/diary --cluster alice.toml")
         assert diary == "first entry"
         new.run("snapshot delete home/alice mine --cluster alice.toml")

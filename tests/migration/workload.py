@@ -162,14 +162,7 @@ def add_buckets(old: Machine, mount: Path) -> None:
     removed = s3.put_object(Bucket="history", Key="twice", Body=b"removed")["VersionId"]
     s3.put_object(Bucket="history", Key="twice", Body=b"current")
     s3.delete_object(Bucket="history", Key="twice", VersionId=removed)
-    # An older version whose revision is not its id.
-    write(mount / "history/edited", b"first")
-    write(mount / "history/edited", b" write", 5)
-    s3.put_object(Bucket="history", Key="edited", Body=b"current")
     s3.put_bucket_versioning(Bucket="paused", VersioningConfiguration={"Status": "Suspended"})
-    # A file in the trash that has the bytes of the null version.
-    for _ in range(2):
-        s3.put_object(Bucket="paused", Key="same", Body=b"same")
     rule = {"ID": "tidy", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}}
     rules = [rule | {"Expiration": {"Days": 30}}]
     s3.put_bucket_lifecycle_configuration(Bucket="history", LifecycleConfiguration={"Rules": rules})
@@ -242,6 +235,18 @@ def use_release_2(old: Machine) -> None:
 
 
 def use_release_3(old: Machine) -> None:
-    """Adds an attribute that only root can see."""
+    """Adds an attribute that only root can see, and trash that resembles versions."""
     with old.mounted() as mount:
         os.setxattr(mount / "team/files/program", "trusted.note", b"kept")
+        # The second write changes the version's revision, but not its id.
+        with (mount / "history/edited").open("wb", buffering=0) as file:
+            for text in [b"first", b" write"]:
+                file.write(text)
+                os.fsync(file.fileno())
+
+    s3 = old.s3(KEY, SECRET)
+    wait_until("the gateway serves", lambda: answers(s3))
+    s3.put_object(Bucket="history", Key="edited", Body=b"current")
+    # The replaced file has the bytes of the null version.
+    for _ in range(2):
+        s3.put_object(Bucket="paused", Key="same", Body=b"same")

@@ -76,7 +76,9 @@ def older_versions(gateway: Gateway | None, buckets: dict[str, Json], path: str)
     if not gateway or buckets.get(bucket, {}).get("versioning", "off") == "off" or not is_text(key):
         return digests
 
-    for version in itertools.takewhile(lambda one: one["Key"] == key, gateway.versions(bucket, key)):
+    for version in gateway.versions(bucket, key):
+        if version["Key"] != key:
+            break
         if version["kind"] == "Version" and version["IsLatest"] != "true":
             digests[gateway.read("GET", path, version["VersionId"]).body.decode()] += 1
     return digests

@@ -47,7 +47,7 @@ def copy_directories(sides: Sides, settings: dict[str, int]) -> None:
 
 
 def differing_files(sides: Sides) -> Iterator[tuple[str, Json, bool]]:
-    """Yields the old files that have no copy with the same count, and whether they have one at all."""
+    """Yields each old file without a copy of the same count, and whether it has any copy."""
     sides.state.clear("replicas")
     for path, file in sides.new.files():
         sides.state.put("replicas", path, file["replication"])
@@ -67,5 +67,5 @@ def differences(sides: Sides, settings: dict[str, int]) -> Iterator[str]:
             yield f"{path}: new files do not get {count} copies"
     # The listings also show a file that a mount does not.
     for path, file, exists in differing_files(sides):
-        cause = f"does not have {file['replication']} copies" if exists else "not in the new listing"
-        yield f"{path}: {cause}"
+        count = file["replication"]
+        yield f"{path}: does not have {count} copies" if exists else f"{path}: not listed"

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from .program import NOT_FOUND, Json, Program, in_parallel, path_of, remote
+from .program import ALREADY_EXISTS, NOT_FOUND, Json, Program, in_parallel, path_of, remote
 from .sides import PREFIX
 from .tree import differences_of
 
@@ -136,7 +136,8 @@ def copy_users(old: Setup, new: Program) -> None:
 
     def add(name: str) -> None:
         buckets = sum(bucket["owner"] == name for bucket in old.buckets.values())
-        new.run("users", "add", name, "--no-home", "--no-file", f"--buckets={buckets}", "--exist-ok")
+        options = ["--no-home", "--no-file", f"--buckets={buckets}"]
+        new.run("users", "add", name, *options, done=ALREADY_EXISTS)
 
     list(in_parallel(add, old.users.keys() - present))
     members = defaultdict(list)
@@ -159,8 +160,8 @@ def copy_grants(old: Setup, new: Program) -> None:
         wanted, given = old.grants.get(grantee, set()), present.get(grantee, set())
         for command, rights in [("grant", wanted - given), ("revoke", given - wanted)]:
             if rights:
-                words = ",".join(sorted(rights))
-                new.run(command, remote(directory), f"--{kind}={name}", f"--allow={words}", done=NOT_FOUND)
+                options = [f"--{kind}={name}", f"--allow={','.join(sorted(rights))}"]
+                new.run(command, remote(directory), *options, done=NOT_FOUND)
 
     # Adopting a bucket gives its owner all rights, which the owner may have lost.
     owners = {(name, "user", bucket["owner"]) for name, bucket in old.buckets.items()}

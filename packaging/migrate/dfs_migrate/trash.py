@@ -73,7 +73,7 @@ def drop_scratch(sides: Sides, program: Program, mount: str) -> None:
     if status_of(os.path.join(mount, sides.scratch)):
         program.run("delete", "--recursive", "--yes", scratch, done=NOT_FOUND)
     # An interrupted run may have only deleted it.
-    if program.object("list", "--deleted", "--limit=1", f"--prefix={sides.scratch}/")["deleted_files"]:
+    if next(program.listing("deleted_files", "--deleted", f"--prefix={sides.scratch}/"), None):
         program.run("purge", "--recursive", "--yes", scratch, done=NOT_FOUND)
 
 
@@ -100,7 +100,8 @@ def rescue(sides: Sides, older_versions: Callable[[str], Counter[str]]) -> None:
                 record["expires"] = item["expires"]
                 record["description"] = entry.describe(copy)
             # The listing has the later removals of a name first, also within one millisecond.
-            sides.state.put("trash", f"{10**15 - item['removed_ms']:016}-{10**12 - number:013}", record)
+            position = f"{10**15 - item['removed_ms']:016}-{10**12 - number:013}"
+            sides.state.put("trash", position, record)
 
     groups = itertools.groupby(enumerate(items(sides.old)), lambda pair: path_of(pair[1]["name"]))
     list(in_parallel(save, ((path, list(numbered)) for path, numbered in groups)))

@@ -482,8 +482,7 @@ impl Identities<'_> {
             );
             let withheld = self.import.attempt(&subject, result.await.map_err(Failure::from))?;
             if let Some(rights) = withheld.filter(|rights| !rights.is_empty()) {
-                self.import
-                    .omit(subject, format_args!("{} was revoked here", rights.words().join(",")));
+                self.import.omit(subject, format_args!("{rights} was revoked here"));
             }
         }
         Ok(())

@@ -84,6 +84,21 @@ impl PinnedName {
         result.map(|entry| self.name_entry(entry)).map_err(|error| self.name_error(error))
     }
 
+    /// Creates a directory with all attributes of `former`. Fails if the name is in use.
+    pub(super) async fn recreate(
+        &self,
+        tree: &Tree,
+        former: &DirectoryInfo,
+    ) -> Result<DirectoryInfo, ClientError> {
+        let result = tree.make_new_directory(self.path.clone(), former.attributes).await;
+        let directory = result.map_err(|error| self.name_error(error))?;
+
+        // Undo what it has inherited from its parent, such as a default ACL.
+        let entry = ListEntry::Directory(directory.clone());
+        restore_facts(tree, &entry, &ListEntry::Directory(former.clone())).await?;
+        Ok(directory)
+    }
+
     /// Replaces the relative name in a reply with the full one.
     fn name_entry(&self, entry: ListEntry) -> ListEntry {
         let name = self.full_name.clone();
@@ -159,14 +174,9 @@ pub(super) async fn recreate_directory(
     pins: &mut PinnedDirectories,
 ) -> Result<InodeId, ClientError> {
     let target = pins.resolve(name);
-    let result = tree.make_new_directory(target.path.clone(), former.attributes).await;
-    let directory = result.map_err(|error| target.name_error(error))?;
+    let directory = target.recreate(tree, former).await?;
     pins.pin(name, &directory);
-    let entry = ListEntry::Directory(directory);
-
-    // Undo what it has inherited from its parent, such as a default ACL.
-    restore_facts(tree, &entry, &ListEntry::Directory(former.clone())).await?;
-    Ok(entry.inode())
+    Ok(directory.inode)
 }
 
 /// Fails with [`ClientError::OtherDirectory`] unless `live` protects files as `former` did.

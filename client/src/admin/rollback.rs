@@ -22,7 +22,7 @@ use dfs_core::types::id::InodeId;
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::types::unit::count;
 use dfs_core::wire::metadata::{
-    DifferenceKind, DirectoryInfo, DirectorySetting, FileTarget, ListEntry, ListLevel,
+    DifferenceKind, DirectoryInfo, DirectorySetting, FileInfo, FileTarget, ListEntry, ListLevel,
     SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
 };
 use plan::{Depth, PendingNames, inodes_of};
@@ -127,7 +127,8 @@ impl Snapshots {
             restored_links: BTreeMap::new(),
             foreign_directories: BTreeSet::new(),
             pins: PinnedDirectories::default(),
-            directories: Vec::new(),
+            missing_files: BTreeMap::new(),
+            directories: BTreeMap::new(),
             report: Rollback::default(),
         };
 
@@ -189,6 +190,12 @@ fn relative_to<'n>(name: &'n [u8], directory: &[u8]) -> Option<&'n [u8]> {
     if directory.is_empty() || rest.is_empty() { Some(rest) } else { rest.strip_prefix(b"/") }
 }
 
+/// Returns the directories above a relative name, beginning with the empty name of the root.
+fn ancestors(name: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
+    let ends = (0..name.len()).filter(move |index| *index == 0 || name[*index] == b'/');
+    ends.map(move |end| &name[..end])
+}
+
 /// A rollback in progress. Its names are relative to both `past_root` and `live_root`.
 struct RollbackRun {
     tree: Tree,
@@ -213,8 +220,10 @@ struct RollbackRun {
     /// Other users' directories whose removal was tried. One with a quota, for example, stays.
     foreign_directories: BTreeSet<InodeId>,
     pins: PinnedDirectories,
-    /// The directories whose attributes are restored at the end, parents first.
-    directories: Vec<(Vec<u8>, DirectoryInfo)>,
+    /// The listed files of directories that this run has created. They need no lookup.
+    missing_files: BTreeMap<Vec<u8>, FileInfo>,
+    /// The directories whose attributes are restored at the end.
+    directories: BTreeMap<Vec<u8>, DirectoryInfo>,
     report: Rollback,
 }
 

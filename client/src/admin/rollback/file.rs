@@ -10,6 +10,8 @@ use dfs_core::types::id::InodeId;
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{AttributeChange, FileInfo, FileType, ListEntry, PosixPermissions};
 use futures_util::FutureExt;
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
 
 /// A file to restore.
 pub(super) struct FileStep {
@@ -73,13 +75,40 @@ impl RollbackRun {
             return Ok(has_new_link);
         }
 
-        let file = self.restore_file(step).await?;
+        let lost = self.find_lost(std::slice::from_ref(&step)).await?;
+        let file = self.restore_file(step, &lost).await?;
         self.restored_links.insert(original, file.inode);
         Ok(has_new_link || file.is_changed)
     }
 
+    /// Restores files concurrently, and returns a result for each.
+    pub(super) async fn restore_files(
+        &self,
+        steps: Vec<FileStep>,
+    ) -> Result<Vec<Result<RestoredFile, ClientError>>, ClientError> {
+        let lost = self.find_lost(&steps).await?;
+        let restores: Vec<_> =
+            steps.into_iter().map(|step| self.restore_file(step, &lost)).collect();
+        Ok(join_all(restores).await)
+    }
+
+    /// Returns the snapshot's files that must not be copied, because their data is unreadable.
+    async fn find_lost(&self, steps: &[FileStep]) -> Result<BTreeSet<InodeId>, ClientError> {
+        // A mirror must undo its round anyway, and then repairs the lost files.
+        if self.is_exact() {
+            return Ok(BTreeSet::new());
+        }
+
+        let files: Vec<&FileInfo> = steps.iter().map(|step| &step.past).collect();
+        self.tree.find_lost(&files).boxed().await
+    }
+
     /// Restores a file's contents and attributes, in the live inode if possible.
-    pub(super) async fn restore_file(&self, step: FileStep) -> Result<RestoredFile, ClientError> {
+    async fn restore_file(
+        &self,
+        step: FileStep,
+        lost: &BTreeSet<InodeId>,
+    ) -> Result<RestoredFile, ClientError> {
         // `past` is the file in the snapshot, and `live` the file that has its name now.
         let FileStep { name, past, live } = step;
         let live = live.filter(|live| self.may_reuse(live, &past));
@@ -87,10 +116,7 @@ impl RollbackRun {
             has_same_bytes(live, &past) && (!*live.is_unfinished || *past.is_unfinished)
         });
 
-        // Do not put unreadable data in place of a file. A mirror must undo its round anyway, and
-        // then repairs the lost files.
-        let needs_check = !is_up_to_date && !self.is_exact();
-        if needs_check && !self.tree.find_lost(&[&past]).boxed().await?.is_empty() {
+        if !is_up_to_date && lost.contains(&past.inode) {
             return Err(ClientError::SourceLost);
         }
 

@@ -2,13 +2,28 @@
 
 use super::file::{FileStep, has_same_bytes};
 use super::plan::{Depth, PendingNames};
-use super::{RollbackRun, is_directory, join};
+use super::{RollbackRun, ancestors, is_directory, join};
 use crate::admin::former_access::is_foreign;
 use crate::files::error::{ClientError, ErrorKind};
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::types::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{DirectoryInfo, FileInfo, FileTarget, ListEntry};
 use futures_util::future::join_all;
+use std::cmp::Reverse;
+
+/// Maximum number of [`RollbackRun::missing_files`]. Further ones are looked up.
+const MISSING_FILES_MAX: usize = 64 * 1024;
+
+/// The steps of one batch that depend on no other name in it, and so run concurrently.
+#[derive(Default)]
+struct IndependentSteps {
+    surplus_names: Vec<Vec<u8>>,
+    surplus_files: Vec<FileInfo>,
+    file_names: Vec<Vec<u8>>,
+    files: Vec<FileStep>,
+    /// The missing directories that are restored with everything below them.
+    directories: Vec<(Vec<u8>, DirectoryInfo)>,
+}
 
 impl RollbackRun {
     /// Restores `names`, and then the attributes of the directories among them.
@@ -35,22 +50,35 @@ impl RollbackRun {
         }
 
         // Set the attributes of directories last, because restoring their entries has changed their
-        // mtimes.
-        for (name, past) in std::mem::take(&mut self.directories).into_iter().rev() {
-            let lookup = match self.pins.get(&join(&self.live_root, &name)) {
-                Some(inode) => self.tree.find(FileTarget::Inode(inode)).await,
-                None => self.find_live(&name).await,
-            };
-            let result = match lookup {
-                Ok(Some(live @ ListEntry::Directory(_))) => {
-                    self.restore_attributes(&live, &ListEntry::Directory(past)).await
-                }
-                Ok(_) => continue,
-                Err(error) => Err(error),
-            };
-            self.record(&name, result)?;
+        // mtimes. A parent protects its subdirectories until they have their permissions.
+        let mut directories = Vec::from_iter(std::mem::take(&mut self.directories));
+        directories.sort_by_key(|(name, _)| Reverse(ancestors(name).count()));
+        let batches: Vec<_> = directories
+            .chunk_by(|(a, _), (b, _)| ancestors(a).count() == ancestors(b).count())
+            .flat_map(|level| level.chunks(CHANGES_IN_FLIGHT_MAX))
+            .collect();
+
+        for batch in batches {
+            let changes: Vec<_> =
+                batch.iter().map(|(name, past)| self.finish_directory(name, past)).collect();
+            let results = join_all(changes).await;
+            for ((name, _), result) in batch.iter().zip(results) {
+                self.record(name, result)?;
+            }
         }
 
+        Ok(())
+    }
+
+    /// Restores the attributes of a directory, unless it is gone.
+    async fn finish_directory(&self, name: &[u8], past: &DirectoryInfo) -> Result<(), ClientError> {
+        let live = match self.pins.get(&join(&self.live_root, name)) {
+            Some(inode) => self.tree.find(FileTarget::Inode(inode)).await?,
+            None => self.find_live(name).await?,
+        };
+        if let Some(live @ ListEntry::Directory(_)) = live {
+            self.restore_attributes(&live, &ListEntry::Directory(past.clone())).await?;
+        }
         Ok(())
     }
 
@@ -61,16 +89,14 @@ impl RollbackRun {
         progress: &impl Fn(),
     ) -> Result<(), ClientError> {
         while !names.is_empty() {
-            // Look up the whole batch concurrently, in the snapshot (`past`) and in the current
-            // tree (`live`).
-            let batch: Vec<_> =
-                std::iter::from_fn(|| names.pop_first()).take(CHANGES_IN_FLIGHT_MAX).collect();
-            let look_up = async |(name, _): &(Vec<u8>, Depth)| tokio::try_join!(biased; self.find_past(name), self.find_live(name));
-            let lookups = join_all(Vec::from_iter(batch.iter().map(look_up))).await;
+            let batch = next_batch(&mut names);
+            let files: Vec<_> = batch.keys().map(|name| self.missing_files.remove(name)).collect();
+            let lookups: Vec<_> =
+                batch.keys().zip(files).map(|(name, file)| self.look_up(name, file)).collect();
+            let lookups = join_all(lookups).await;
 
-            // Handle removals, directories and hard links in order, and collect the other files.
-            let mut file_names = Vec::new();
-            let mut file_steps = Vec::new();
+            // Handle existing directories and hard links in order, and collect the other steps.
+            let mut steps = IndependentSteps::default();
             let mut remaining = batch.into_iter().zip(lookups);
             for ((name, depth), lookup) in remaining.by_ref() {
                 // Skip the name: its directory is another one, or lacks its permissions.
@@ -91,14 +117,23 @@ impl RollbackRun {
                     break;
                 }
 
-                let pending = if depth == Depth::Tree { Some(&mut names) } else { None };
-                let result = match lookup {
-                    Ok((past, live)) => self.restore_name(&name, past, live, pending).await,
-                    Err(error) => Err(error),
-                };
-                if let Some(step) = self.record(&name, result)?.flatten() {
-                    file_names.push(name);
-                    file_steps.push(step);
+                match lookup {
+                    Ok((None, Some(ListEntry::File(live)))) if !name.is_empty() => {
+                        steps.surplus_names.push(name);
+                        steps.surplus_files.push(live);
+                    }
+                    Ok((Some(ListEntry::Directory(past)), None)) if depth == Depth::Tree => {
+                        steps.directories.push((name, past));
+                    }
+                    Ok((past, live)) => {
+                        let pending = if depth == Depth::Tree { Some(&mut names) } else { None };
+                        let result = self.restore_name(&name, past, live, pending).await;
+                        if let Some(step) = self.record(&name, result)?.flatten() {
+                            steps.file_names.push(name);
+                            steps.files.push(step);
+                        }
+                    }
+                    Err(error) => _ = self.record::<()>(&name, Err(error))?,
                 }
                 progress();
             }
@@ -109,18 +144,94 @@ impl RollbackRun {
                 *pending = depth.max(*pending);
             }
 
-            // Restore the collected files concurrently.
-            let restores: Vec<_> =
-                file_steps.into_iter().map(|step| self.restore_file(step)).collect();
-            let results = join_all(restores).await;
-            for (name, result) in file_names.iter().zip(results) {
-                if self.record(name, result)?.is_some_and(|file| file.is_changed) {
-                    self.report.files += 1;
-                }
-            }
+            Box::pin(self.perform(steps, &mut names)).await?;
         }
 
         Ok(())
+    }
+
+    /// Returns the past and the live entry of `name`, unless a listing has shown it to be missing.
+    async fn look_up(
+        &self,
+        name: &[u8],
+        missing_file: Option<FileInfo>,
+    ) -> Result<(Option<ListEntry>, Option<ListEntry>), ClientError> {
+        match missing_file {
+            Some(past) => Ok((Some(ListEntry::File(past)), None)),
+            None => tokio::try_join!(biased; self.find_past(name), self.find_live(name)),
+        }
+    }
+
+    /// Carries out `steps`, and adds the entries of the new directories to `pending`.
+    async fn perform(
+        &mut self,
+        steps: IndependentSteps,
+        pending: &mut PendingNames,
+    ) -> Result<(), ClientError> {
+        let IndependentSteps { surplus_names, surplus_files, file_names, files, directories } =
+            steps;
+
+        // Remove first, to make space within a quota.
+        let removals = self.remove_files(&surplus_files).await;
+        for (name, result) in surplus_names.iter().zip(removals) {
+            self.record(name, result)?;
+        }
+
+        let creations: Vec<_> =
+            directories.iter().map(|(name, past)| self.create_directory(name, past)).collect();
+        let (creations, restores) =
+            tokio::join!(biased; join_all(creations), self.restore_files(files));
+
+        let restores = restores?;
+        // A file whose lookup was skipped may have failed because the snapshot is gone.
+        if restores.iter().any(Result::is_err) {
+            self.find_past(b"").await?;
+        }
+        for (name, result) in file_names.iter().zip(restores) {
+            if self.record(name, result)?.is_some_and(|file| file.is_changed) {
+                self.report.files += 1;
+            }
+        }
+
+        for ((name, past), result) in directories.into_iter().zip(creations) {
+            let Some((directory, entries)) = self.record(&name, result)? else { continue };
+            self.pins.pin(&FileName::new(join(&self.live_root, &name))?, &directory);
+
+            for entry in entries {
+                let child = join(&name, base_of(&entry));
+                if let ListEntry::File(file) = entry
+                    && self.missing_files.len() < MISSING_FILES_MAX
+                {
+                    self.missing_files.insert(child.clone(), file);
+                }
+                pending.insert(child, Depth::Tree);
+            }
+            self.remember_directory(name, past, None);
+        }
+        Ok(())
+    }
+
+    /// Creates a missing directory. Returns it, and the entries that it had in the snapshot.
+    async fn create_directory(
+        &self,
+        name: &[u8],
+        past: &DirectoryInfo,
+    ) -> Result<(DirectoryInfo, Vec<ListEntry>), ClientError> {
+        let target = self.pins.resolve(&FileName::new(join(&self.live_root, name))?);
+        let directory = target.recreate(&self.tree, past).await?;
+        let entries = self.entries(&join(&self.past_root, name)).await?;
+        Ok((directory, entries))
+    }
+
+    /// Schedules the attributes of a prepared directory, and reports the settings that it lacks.
+    fn remember_directory(&mut self, name: Vec<u8>, past: DirectoryInfo, live: Option<ListEntry>) {
+        if live.is_none_or(|live| live.inode() != past.inode.original()) {
+            let path = join(&self.live_root, &name);
+            self.report_settings(&path, &past);
+            // A foreign directory may have stayed, but the snapshot does not lack its name.
+            self.report.kept_directories.remove(&NameBytes::from(&path[..]));
+        }
+        self.directories.insert(name, past);
     }
 
     /// Makes one name's current entry (`live`) match its entry in the snapshot (`past`).
@@ -156,13 +267,7 @@ impl RollbackRun {
                     }
                 }
 
-                if live.is_none_or(|live| live.inode() != past.inode.original()) {
-                    let path = join(&self.live_root, name);
-                    self.report_settings(&path, &past);
-                    // A foreign directory may have stayed, but the snapshot does not lack its name.
-                    self.report.kept_directories.remove(&NameBytes::from(&path[..]));
-                }
-                self.directories.push((name.to_vec(), past));
+                self.remember_directory(name.to_vec(), past, live);
             }
             Some(ListEntry::File(past)) => {
                 let live = if let Some(ListEntry::File(file)) = live { Some(file) } else { None };
@@ -227,9 +332,21 @@ impl RollbackRun {
 
     /// Returns true if a directory above `name` could not be restored.
     fn is_below_failure(&self, name: &[u8]) -> bool {
-        let mut parent_ends = (0..name.len()).filter(|index| *index == 0 || name[*index] == b'/');
-        parent_ends.any(|end| self.report.failed.contains_key(&NameBytes::from(&name[..end])))
+        ancestors(name).any(|parent| self.report.failed.contains_key(&NameBytes::from(parent)))
     }
+}
+
+/// Takes the first names. It stops before one that may be listed as the entry of another.
+fn next_batch(names: &mut PendingNames) -> PendingNames {
+    let mut batch = PendingNames::new();
+    while batch.len() < CHANGES_IN_FLIGHT_MAX
+        && let Some(entry) = names.first_entry()
+        && !ancestors(entry.key()).any(|parent| batch.get(parent) == Some(&Depth::Tree))
+    {
+        let (name, depth) = entry.remove_entry();
+        batch.insert(name, depth);
+    }
+    batch
 }
 
 /// Returns the last component of an entry's path.

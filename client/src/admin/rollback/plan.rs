@@ -1,6 +1,6 @@
 //! Finds the differences that a rollback undoes, and the names that it must visit.
 
-use super::{RollbackRequest, RollbackRun, is_directory, join, relative_to};
+use super::{RollbackRequest, RollbackRun, ancestors, is_directory, join, relative_to};
 use crate::files::error::ClientError;
 use crate::files::tree::snapshot::Snapshots;
 use dfs_core::types::id::InodeId;
@@ -126,6 +126,19 @@ impl RollbackRun {
             }
         }
 
+        // One listing of a removed directory replaces the lookups of its entries. But it would fail
+        // as a whole for a name that is too long within the snapshot.
+        if names.keys().all(|name| FileName::new(join(&self.past_root, name)).is_ok()) {
+            let removed_directories: BTreeSet<&[u8]> = differences
+                .iter()
+                .filter(|Difference { name, kind, .. }| {
+                    *kind == DifferenceKind::Removed && name.ends_with(b"/")
+                })
+                .filter_map(|difference| relative_to(difference.name.without_slash(), part))
+                .collect();
+            names.extend(removed_directories.iter().map(|name| (name.to_vec(), Depth::Tree)));
+            names.retain(|name, _| !ancestors(name).any(|top| removed_directories.contains(top)));
+        }
         names
     }
 
@@ -134,9 +147,8 @@ impl RollbackRun {
     /// A mirror's rollback (`is_exact`) adds all ancestors, because an implicit directory vanishes
     /// with its last entry and is then created again.
     fn add_ancestors(&self, names: &mut PendingNames, name: &[u8]) {
-        let slashes = (0..name.len()).rev().filter(|index| name[*index] == b'/');
-        for end in slashes.chain([0]) {
-            names.entry(name[..end].to_vec()).or_default();
+        for ancestor in ancestors(name).rev() {
+            names.entry(ancestor.to_vec()).or_default();
             if !self.is_exact() {
                 break;
             }

@@ -4,10 +4,12 @@ use super::RollbackRun;
 use crate::admin::former_access::check_grants;
 use crate::admin::mirror::kept_roots::{candidates_above, is_kept_roots};
 use crate::files::error::ClientError;
+use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::model::IfNotEmpty;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::types::name::NameBytes;
-use dfs_core::wire::metadata::{BucketRefusal, DirectoryInfo, FileTarget, ListEntry};
+use dfs_core::wire::metadata::{BucketRefusal, DirectoryInfo, FileInfo, FileTarget, ListEntry};
+use futures_util::future::join_all;
 
 impl RollbackRun {
     /// Moves another user's directory to the trash, so that `past` is restored into new inodes.
@@ -48,8 +50,16 @@ impl RollbackRun {
         let result = match entry {
             ListEntry::File(file) => self.tree.delete(file.name, Some(file.inode)).await.map(drop),
             ListEntry::Directory(DirectoryInfo { name, inode, .. }) => {
+                let mut files = Vec::new();
                 for child in self.entries(name.as_bytes()).await? {
-                    Box::pin(self.remove(child)).await?;
+                    match child {
+                        ListEntry::File(file) => files.push(file),
+                        directory => Box::pin(self.remove(directory)).await?,
+                    }
+                }
+                for batch in files.chunks(CHANGES_IN_FLIGHT_MAX) {
+                    let results = self.remove_files(batch).await;
+                    results.into_iter().collect::<Result<(), _>>()?;
                 }
 
                 match self.tree.usage(FileTarget::Inode(inode)).await {
@@ -63,7 +73,24 @@ impl RollbackRun {
                 }
             }
         };
+        self.count_removal(result)
+    }
 
+    /// Moves files to the trash concurrently, and returns a result for each.
+    pub(super) async fn remove_files(
+        &mut self,
+        files: &[FileInfo],
+    ) -> Vec<Result<(), ClientError>> {
+        let deletions: Vec<_> = files
+            .iter()
+            .map(|file| self.tree.delete(file.name.clone(), Some(file.inode)))
+            .collect();
+        let results = join_all(deletions).await;
+        results.into_iter().map(|result| self.count_removal(result.map(drop))).collect()
+    }
+
+    /// Counts a successful removal, and ignores the refusals that are expected.
+    fn count_removal(&mut self, result: Result<(), ClientError>) -> Result<(), ClientError> {
         match result {
             Ok(()) => self.report.removed += 1,
             Err(ClientError::NotFound { .. }) => {}

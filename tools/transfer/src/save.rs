@@ -24,6 +24,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+const GROUP_AND_OTHER_READ: u32 = 0o044;
+
 /// The options that say how files are restored.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SaveOptions {
@@ -55,8 +57,6 @@ impl SaveOptions {
 
 /// Returns true if the group or others may read the file at `path`, although `mode` denies it.
 fn is_more_open(path: &Path, mode: FileMode) -> bool {
-    const GROUP_AND_OTHER_READ: u32 = 0o044;
-
     let Ok(metadata) = path.symlink_metadata() else { return false };
     // With an ACL, the group bits are its mask.
     metadata.is_file()
@@ -71,6 +71,8 @@ pub struct Saver<'a> {
     world: &'a World,
     client: &'a Client,
     pub(crate) options: SaveOptions,
+    /// False if the caller makes the new names durable.
+    pub(crate) syncs_directories: bool,
     preservation: Preservation,
     observer: &'a dyn SaveObserver,
     kept: Kept,
@@ -99,6 +101,7 @@ impl<'a> Saver<'a> {
             world,
             client,
             options,
+            syncs_directories: true,
             preservation,
             observer,
             kept: kept.clone(),
@@ -163,7 +166,8 @@ impl<'a> Saver<'a> {
     /// Reports the first saved file whose file system ignored or refused a private mode.
     async fn check_mode(&self, file: &FileInfo, out: &Path) -> Result<(), Failure> {
         let Some(mode) = self.options.mode(file.attributes.mode) else { return Ok(()) };
-        if self.has_warned.load(Ordering::Relaxed) {
+        let is_public = u32::from(mode) & GROUP_AND_OTHER_READ == GROUP_AND_OTHER_READ;
+        if is_public || self.has_warned.load(Ordering::Relaxed) {
             return Ok(());
         }
 
@@ -343,6 +347,7 @@ impl<'a> Saver<'a> {
     /// Sets the attributes that a partial download gets when it is complete.
     fn with_attributes(&self, file: &FileInfo, mut part: PartFile) -> PartFile {
         part.set_source(file.into(), self.preservation.clone());
+        part.syncs_directory = self.syncs_directories;
         part
     }
 

@@ -4,7 +4,7 @@
 //! A file with several names is transferred once, and its other names become hard links.
 
 use crate::contents::StoredFile;
-use crate::entry::{FileIdentity, FileNode, Origin};
+use crate::entry::{FileIdentity, FileNode, Origin, parent};
 use crate::local::hard_link::HardLinks;
 use crate::observer::{Event, Outcome, Transferred};
 use crate::parents::ImplicitDirectories;
@@ -20,19 +20,23 @@ use dfs_client::failure::{Failure, FailureKind, check_copy, check_source, of_upl
 use dfs_client::local_file::{Links, blocking};
 use dfs_client::report::Omissions;
 use dfs_client::{
-    ClientError, DownloadRequest, Preserve, Progress, Replace, TransferMemory, UploadRequest,
+    ClientError, DownloadRequest, Preserve, Progress, ReadCache, Replace, TransferMemory,
+    UploadRequest,
 };
-use dfs_core::limit::{DOWNLOADS_AT_ONCE, UPLOADS_AT_ONCE};
+use dfs_core::limit::{DOWNLOADS_AT_ONCE, LOCATE_BLOBS_MAX, UPLOADS_AT_ONCE};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{EntryKind, IfExists};
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::{FileInfo, FileTarget, FileType, ListEntry};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Maximum number of [`DeferredFile`]s. Further files need `--overwrite`.
 const DEFERRED_FILES_MAX: usize = 256 * 1024;
+/// Memory for the chunk locations of the small files that are downloaded next, in bytes.
+const LOCATION_BYTES_MAX: usize = 1024 * 1024;
 
 /// The state that the updates of all files share.
 pub struct FileUpdates<'a> {
@@ -44,6 +48,9 @@ pub struct FileUpdates<'a> {
     pub implicit_directories: ImplicitDirectories,
     /// By source file and stored inode.
     deferred_files: RefCell<BTreeMap<(FileIdentity, InodeId), DeferredFile>>,
+    locations: Arc<ReadCache>,
+    /// The local directories with downloaded files whose names are not durable yet.
+    pub unsynced_directories: RefCell<BTreeSet<NameBytes>>,
 }
 
 /// A stored file that gets its source's attributes once the source has shown all of its names.
@@ -92,7 +99,9 @@ impl<'a> FileUpdates<'a> {
         let route = match (source, target) {
             (Side::Local(from), Side::Cluster(to)) => Route::Upload { from, to },
             (Side::Cluster(from), Side::Local(to)) => {
-                let saver = Saver::new(world, &from.client, preservation.clone(), kept, observer);
+                let mut saver =
+                    Saver::new(world, &from.client, preservation.clone(), kept, observer);
+                saver.syncs_directories = false;
                 Route::Download { from, to, saver, memory: TransferMemory::default() }
             }
             (Side::Cluster(_), Side::Cluster(to)) if source.shares_cluster_with(target) => {
@@ -114,12 +123,32 @@ impl<'a> FileUpdates<'a> {
             hard_links: HardLinks::default(),
             implicit_directories: ImplicitDirectories::default(),
             deferred_files: RefCell::default(),
+            locations: ReadCache::new(0, LOCATION_BYTES_MAX),
+            unsynced_directories: RefCell::default(),
         }
     }
 
     /// Returns how many files to update at once.
     pub fn at_once(&self) -> usize {
         if let Route::Download { .. } = self.route { DOWNLOADS_AT_ONCE } else { UPLOADS_AT_ONCE }
+    }
+
+    /// Locates a small file that will be downloaded, in one request with those of `later_steps`.
+    pub async fn locate(&self, step: &FileStep, later_steps: &[FileStep]) -> Result<(), Failure> {
+        let Route::Download { from, .. } = &self.route else { return Ok(()) };
+        let is_copy = |step: &FileStep| step.change == FileChange::Copy;
+        if !is_copy(step) || self.transfer.options.is_dry_run() {
+            return Ok(());
+        }
+
+        let siblings = || -> Vec<FileInfo> {
+            let steps = later_steps.iter().take(LOCATE_BLOBS_MAX).filter(|step| is_copy(step));
+            steps.map(|step| stored(&step.source).clone()).collect()
+        };
+        Ok(from
+            .client
+            .locate_with_siblings(&self.locations, stored(&step.source), siblings)
+            .await?)
     }
 
     /// Brings one file of the target up to date. A dry run only determines the outcome.
@@ -133,7 +162,8 @@ impl<'a> FileUpdates<'a> {
         if let (Goal::Verify, Route::Download { from, memory, .. }) =
             (self.transfer.options.goal, &self.route)
         {
-            let reader = from.client.download(stored(source), &self.download_request(memory))?;
+            let request = self.download_request(source, memory);
+            let reader = from.client.download(stored(source), &request)?;
             write_all(self.transfer.world, reader, std::io::sink(), progress, Failure::output)
                 .await?;
             return Ok(FileUpdate::new(None, Outcome::Verified));
@@ -633,9 +663,12 @@ impl<'a> FileUpdates<'a> {
         saver.options.no_resume |=
             target.as_ref().is_some_and(|target| target.links > source.links);
 
-        let request = self.download_request(memory);
+        let request = self.download_request(source, memory);
         let transferred =
             saver.save(stored(source), &to.path(path), relative(path), request, progress).await?;
+        if transferred.outcome == Outcome::Copied {
+            self.unsynced_directories.borrow_mut().insert(parent(path).into());
+        }
         if !options.is_mirror() {
             return Ok(transferred);
         }
@@ -644,8 +677,10 @@ impl<'a> FileUpdates<'a> {
         Ok(Transferred { outcome: Outcome::Copied, ..transferred })
     }
 
-    fn download_request(&self, memory: &TransferMemory) -> DownloadRequest {
+    fn download_request(&self, source: &FileNode, memory: &TransferMemory) -> DownloadRequest {
+        let is_small = source.size <= ReadCache::SMALL_BYTES_MAX;
         DownloadRequest {
+            cache: is_small.then(|| Arc::clone(&self.locations)),
             parallel: self.transfer.options.parallel,
             memory: Some(memory.clone()),
             if_unreadable: self.transfer.options.if_unreadable.clone(),

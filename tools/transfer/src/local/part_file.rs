@@ -66,6 +66,8 @@ pub struct PartFile {
     preservation: Preservation,
     /// When to keep the hidden file after an interruption. Absent if it is never kept.
     keep: Option<KeepPolicy>,
+    /// False if the caller syncs the directory, once for many files.
+    pub(crate) syncs_directory: bool,
 }
 
 /// Decides whether an interrupted download is kept for the next run.
@@ -162,6 +164,7 @@ impl PartFile {
                 Fidelity::Plain,
             ),
             keep,
+            syncs_directory: true,
         }
     }
 
@@ -239,7 +242,7 @@ impl PartFile {
         if !is_own {
             return Err(io::Error::other("another program replaced the unfinished file"));
         }
-        sync_directory(directory_of(&self.target))
+        if self.syncs_directory { sync_directory(directory_of(&self.target)) } else { Ok(()) }
     }
 
     /// Gives the hidden file its final attributes, which depend on the file that it replaces.

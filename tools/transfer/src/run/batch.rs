@@ -81,8 +81,15 @@ impl Run<'_> {
             .await?;
         }
         self.guard_target_root().await?;
-        run_concurrently(files, self.updates.at_once(), async |step| self.update(step).await)
+        let update = async |index: usize| self.update(&files[index], &files[index + 1..]).await;
+        let result =
+            run_concurrently((0..files.len()).collect(), self.updates.at_once(), update).await;
+
+        // Make the new names durable before any old one is deleted, and also after a failure.
+        let directories = Vec::from_iter(self.updates.unsynced_directories.take());
+        run_concurrently(directories, CHANGES_IN_FLIGHT_MAX, async |path| self.sync(path).await)
             .await?;
+        result?;
 
         if self.is_incomplete.get() {
             observer.report(Event::Spared(surplus.len() as u64));

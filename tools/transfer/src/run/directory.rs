@@ -8,9 +8,11 @@ use crate::plan::DirectoryStep;
 use crate::side::{ReadyDirectory, Side};
 use dfs_client::ParentCheck;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::{blocking, sync_directory};
 use dfs_core::model::EntryKind;
 use dfs_core::types::name::NameBytes;
 use dfs_core::wire::metadata::FileType;
+use std::io;
 
 impl Run<'_> {
     /// Fails if a directory above `path` has failed, because that may be more open than its source.
@@ -97,6 +99,19 @@ impl Run<'_> {
             return Ok(());
         }
         self.record(&path, result.map(|_| Outcome::Created))
+    }
+
+    /// Makes the names in a local directory durable, unless it is gone.
+    pub(super) async fn sync(&self, path: NameBytes) -> Result<(), Failure> {
+        let Side::Local(local) = self.transfer.target else { return Ok(()) };
+
+        let directory = local.path(&path);
+        match blocking(self.transfer.world, move || sync_directory(&directory)).await? {
+            Err(cause) if cause.kind() != io::ErrorKind::NotFound => {
+                self.record(&path, Err(Failure::local_file("write", &local.path(&path), &cause)))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Sets a directory's attributes after all of its entries are done.

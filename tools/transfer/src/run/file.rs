@@ -11,7 +11,11 @@ use dfs_client::failure::{Failure, FailureKind};
 
 impl Run<'_> {
     /// Updates one file in the target, and reports the result.
-    pub(super) async fn update(&self, step: FileStep) -> Result<(), Failure> {
+    pub(super) async fn update(
+        &self,
+        step: &FileStep,
+        later_steps: &[FileStep],
+    ) -> Result<(), Failure> {
         let Transfer { world, source, target, .. } = self.transfer;
         // Do not fill the directory under a disk that was unmounted.
         if let (Side::Local(_), Some(root)) = (target, self.target_root.get()) {
@@ -21,7 +25,8 @@ impl Run<'_> {
         let progress = self.transfer.observer.begin_file();
         let update = async {
             self.check_ancestors(&step.path)?;
-            self.updates.update(&step, &*progress).await
+            self.updates.locate(step, later_steps).await?;
+            self.updates.update(step, &*progress).await
         };
         let result = match update.await {
             // The update failed because the source file was deleted after the scan.

@@ -45,10 +45,11 @@ impl PinnedDirectories {
         self.0.get(path).copied()
     }
 
-    /// Forgets all directories but those above `name`.
-    pub(super) fn retain_above(&mut self, name: &FileName) {
-        self.0.retain(|path, _| {
-            name.as_bytes().strip_prefix(path.as_slice()).is_some_and(|rest| rest.starts_with(b"/"))
+    /// Forgets all directories but those above `name`, and the one at `name` if it is `inode`.
+    pub(super) fn retain_path(&mut self, name: &FileName, inode: Option<InodeId>) {
+        self.0.retain(|path, pinned| match name.as_bytes().strip_prefix(path.as_slice()) {
+            Some([]) => inode == Some(*pinned),
+            rest => rest.is_some_and(|rest| rest.starts_with(b"/")),
         });
     }
 

@@ -89,7 +89,7 @@ impl<'a> ParentRestorer<'a> {
 
             if !is_checked {
                 self.checked_parents.truncate(depth);
-                self.pins.retain_above(&name);
+                self.pins.retain_path(&name, inode);
 
                 let former = match inode {
                     Some(_) => FormerParent { inode, items: Range::default() },
@@ -145,6 +145,11 @@ impl<'a> ParentRestorer<'a> {
     ) -> Result<(), ClientError> {
         let tree = self.tree;
         let Some(former_inode) = former_inode else { return Ok(()) };
+        // The directory has just been restored.
+        if self.pins.get(name.as_bytes()) == Some(former_inode) {
+            return Ok(());
+        }
+
         let live = self.find_live(name).await?;
         if let Some(live) = &live
             && live.inode == former_inode

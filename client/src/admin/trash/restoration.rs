@@ -368,12 +368,6 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
             }
 
             match &item.entry {
-                // Restore a directory before continuing, because its entries come next in the
-                // listing.
-                ListEntry::Directory(directory) => {
-                    let result = self.restore_directory(&mut parents, directory).await;
-                    self.count(&item.entry, result);
-                }
                 ListEntry::File(file) => {
                     let file = file.clone();
                     let to = parents.resolve(&file.name);
@@ -395,6 +389,23 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                         };
                         (item.entry, result)
                     });
+                }
+                // Restore a directory before continuing, because its entries come next in the
+                // listing. The files before it share its log flush.
+                ListEntry::Directory(directory) => {
+                    let files = async {
+                        let mut results = Vec::new();
+                        while let Some(result) = in_flight.next().await {
+                            results.push(result);
+                        }
+                        results
+                    };
+                    let (files, result) = tokio::join!(biased; files, self.restore_directory(&mut parents, directory));
+
+                    for (entry, result) in files {
+                        self.count(&entry, result.map(|()| true));
+                    }
+                    self.count(&item.entry, result);
                 }
             }
 

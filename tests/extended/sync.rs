@@ -7,7 +7,7 @@ use dfs_core::types::time::FileTime;
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileOwner, ListEntry};
 use dfs_tests::cluster::{Cluster, CommandResult, add_user, bytes, wait_until};
 use dfs_tests::fault::flip_bits;
-use dfs_tests::metrics::metrics;
+use dfs_tests::metrics;
 use dfs_tests::s3::S3;
 use dfs_tests::sync::User;
 use dfs_transfer::{
@@ -111,13 +111,7 @@ fn an_unchanged_tree_needs_one_request_per_thousand_entries() {
     }
     user.run("sync source dfs:tree").succeeds();
 
-    let requests = || -> f64 {
-        let page = metrics(&cluster.address("metadata-1"));
-        let lines = page
-            .lines()
-            .filter(|line| line.starts_with("dfs_requests_total{service=\"namespace\""));
-        lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
-    };
+    let requests = || metrics::requests(&cluster.address("metadata-1"), "\"namespace\"");
 
     for route in ["source dfs:tree", "dfs:tree source"] {
         let before = requests();
@@ -125,8 +119,45 @@ fn an_unchanged_tree_needs_one_request_per_thousand_entries() {
         assert!(totals.lines().count() == 1 && totals.contains(r#""unchanged":1100"#), "{totals}");
         // Expect two pages and a few lookups, which a busy machine may retry. One request per
         // directory would exceed the limit.
-        assert!((2.0..25.0).contains(&(requests() - before)), "{route}: {}", requests() - before);
+        assert!((2..25).contains(&(requests() - before)), "{route}: {}", requests() - before);
     }
+}
+
+#[test]
+fn downloading_and_restoring_a_tree_needs_no_lookup_for_each_file() {
+    const FILES: u64 = 240;
+    const DIRECTORIES: u64 = 24;
+
+    let cluster = Cluster::start(1, 1);
+    let user = User::of(&cluster);
+    for number in 0..FILES {
+        user.write(&format!("source/top/{}/{number}", number % DIRECTORIES), "text");
+    }
+    user.run("sync source dfs:tree").succeeds();
+    user.run("snapshot create tree before").succeeds();
+
+    let address = cluster.address("metadata-1");
+    let requests_of = |line: &str, label: &str| {
+        let before = metrics::requests(&address, label);
+        user.run(line).succeeds();
+        metrics::requests(&address, label) - before
+    };
+
+    // Downloads that wait long for a shared request send their own.
+    let count = requests_of("download -r tree --out copy", "\"locate_");
+    assert!(count < FILES / 2, "download: {count}");
+    assert_eq!(user.tree("copy"), user.tree("source"));
+
+    user.run("rm -r --yes tree/top").succeeds();
+    let count = requests_of("undelete -r tree/top", "\"find_entry");
+    assert!(count < DIRECTORIES / 2, "undelete: {count}");
+
+    // A directory needs three lookups, and sixteen names share a search for lost data.
+    user.run("rm -r --yes tree/top").succeeds();
+    let count = requests_of("snapshot restore --yes tree before", "\"find_");
+    assert!(count < FILES, "restore: {count}");
+    user.run("download -r tree --out restored").succeeds();
+    assert_eq!(user.tree("restored"), user.tree("source"));
 }
 
 #[test]

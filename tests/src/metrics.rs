@@ -21,6 +21,14 @@ pub fn metrics(address: &str) -> String {
     http_request(address, "GET /metrics HTTP/1.1\r\nHost: node\r\n\r\n")
 }
 
+/// Returns how many requests the node at `address` has served whose labels contain `label`.
+pub fn requests(address: &str, label: &str) -> u64 {
+    let page = metrics(address);
+    let lines =
+        page.lines().filter(|line| line.starts_with("dfs_requests_total") && line.contains(label));
+    lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
+}
+
 /// Returns the value of a metric, or `None` if the page does not contain the metric.
 pub fn sample(page: &str, name: &str) -> Option<f64> {
     let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

@@ -1,7 +1,7 @@
 //! Guarantees 102 and 103: the modification times of files that are being written, and birth times.
 
 use dfs_tests::cluster::Cluster;
-use dfs_tests::metrics::metrics;
+use dfs_tests::metrics::requests;
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
 use std::fs::{self, File};
@@ -10,11 +10,7 @@ use std::time::Instant;
 
 /// Returns how many requests to advance modification times the cluster has served.
 fn touch_requests(cluster: &Cluster) -> u64 {
-    let page = metrics(&cluster.address("metadata-1"));
-    let lines = page
-        .lines()
-        .filter(|line| line.starts_with("dfs_requests_total") && line.contains("touch_files"));
-    lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+    requests(&cluster.address("metadata-1"), "touch_files")
 }
 
 #[test]

@@ -124,6 +124,13 @@ impl FileName {
     pub fn base(&self) -> &[u8] {
         self.components().next_back().unwrap_or(&self.0)
     }
+
+    /// Returns the directory that has this name, unless that is the root.
+    #[must_use]
+    pub fn parent(&self) -> Option<FileName> {
+        let slash = self.0.iter().rposition(|byte| *byte == b'/')?;
+        Some(FileName(self.0[..slash].into()))
+    }
 }
 
 impl FromStr for FileName {

@@ -144,15 +144,9 @@ pub fn child(directory: Option<&FileName>, name: &[u8]) -> Result<FileName, Clie
     Ok(FileName::new(NameBytes::concat(&[&prefix(directory), name]))?)
 }
 
-/// Returns the directory that contains `path`, unless that is the root.
-pub fn parent(path: &FileName) -> Option<FileName> {
-    let bytes = path.as_bytes();
-    FileName::new(&bytes[..bytes.iter().rposition(|byte| *byte == b'/')?]).ok()
-}
-
 /// Returns the innermost directory that contains all `paths`, unless that is the root.
 pub fn common_parent(paths: &[FileName]) -> Option<FileName> {
-    std::iter::successors(parent(paths.first()?), parent)
+    std::iter::successors(paths.first()?.parent(), FileName::parent)
         .find(|directory| paths.iter().all(|path| path.as_bytes().starts_with(&directory.prefix())))
 }
 
@@ -161,7 +155,7 @@ pub fn numbered(path: &FileName, number: u32) -> Result<FileName, ClientError> {
     let base = path.base();
     let dot = base.iter().rposition(|byte| *byte == b'.').filter(|dot| *dot > 0);
     let (stem, extension) = base.split_at(dot.unwrap_or(base.len()));
-    child(parent(path).as_ref(), &[stem, format!(" ({number})").as_bytes(), extension].concat())
+    child(path.parent().as_ref(), &[stem, format!(" ({number})").as_bytes(), extension].concat())
 }
 
 pub fn name_of(entry: &ListEntry) -> &FileName {

@@ -1,7 +1,7 @@
 //! Fetches the lists of what can be restored: the trash, and the versions of objects.
 
 use crate::action::versions::{version_number, version_of};
-use crate::listing::{Place, name_of, parent, prefix, target};
+use crate::listing::{Place, name_of, prefix, target};
 use crate::route::{ListView, Order};
 use crate::rows::{Pager, Pattern, REQUESTS_MAX, RowKey, Rows};
 use dfs_client::{Client, ClientError, FileName, NameBytes, Rights};
@@ -29,7 +29,7 @@ impl<T> PastList<T> {
         rows: Rows<(FileName, T)>,
     ) -> Self {
         let mut rights =
-            BTreeMap::from_iter(rows.items.iter().map(|(name, _)| (parent(name), Rights::NONE)));
+            BTreeMap::from_iter(rows.items.iter().map(|(name, _)| (name.parent(), Rights::NONE)));
         for (directory, rights) in &mut rights {
             let found = client.tree().find_with_rights(target(directory.as_ref())).await;
             *rights = found.map_or(Rights::NONE, |found| found.rights);
@@ -38,7 +38,7 @@ impl<T> PastList<T> {
     }
 
     pub fn rights_at(&self, name: &FileName) -> Rights {
-        self.rights.get(&parent(name)).copied().unwrap_or_default()
+        self.rights.get(&name.parent()).copied().unwrap_or_default()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::entry::Entry;
 use crate::failure::Failure;
-use crate::request::{Method, Request, parent_of};
+use crate::request::{Method, Request};
 use dfs_client::{ClientError, FileName, FileTarget, InodeId, ParentCheck, Replace, Tree};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{BucketRefusal, DirectoryInfo, ListEntry, MoveName, Right};
@@ -48,7 +48,7 @@ pub async fn make_way(
     // A request that lacks the rights for its source must delete nothing.
     let name = source.path();
     let (place, needed) = match request.method {
-        Method::Move => (parent_of(name), Right::Read | Right::Write),
+        Method::Move => (name.parent(), Right::Read | Right::Write),
         _ => (Some(name.clone()), Right::Read.into()),
     };
     let place = place.map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from);

@@ -92,18 +92,14 @@ impl Request {
 
     /// Returns true if the target and the destination have the same parent.
     pub fn is_within_one_directory(&self) -> bool {
-        self.target.as_ref().map(parent_of) == self.destination.as_ref().map(parent_of)
+        self.target.as_ref().map(FileName::parent)
+            == self.destination.as_ref().map(FileName::parent)
     }
 
     /// Returns the size that a PUT announces. Finder sends its bodies in chunks.
     pub fn size(&self) -> Option<u64> {
         self.header("content-length").or(self.header("x-expected-entity-length"))?.parse().ok()
     }
-}
-
-/// Returns the directory that has this name. `None` is the root.
-pub fn parent_of(name: &FileName) -> Option<FileName> {
-    FileName::new(name.as_bytes().strip_suffix(name.base())?.strip_suffix(b"/")?).ok()
 }
 
 /// Returns true if `name` is `directory`, or is below it.

@@ -3,7 +3,7 @@
 use super::clash::{self, Arrival};
 use super::{ActionResult, Call, done, report};
 use crate::form::{Consent, Field, Form, Outcome};
-use crate::listing::{self, Place, child, common_parent, name_of, parent};
+use crate::listing::{self, Place, child, common_parent, name_of};
 use crate::page::folder_picker;
 use crate::route::Route;
 use dfs_client::failure::{Failure, FailureKind};
@@ -57,7 +57,7 @@ async fn nearest(call: Call<'_>, mut directory: Option<FileName>) -> Route {
     while let Some(name) = &directory
         && let Ok(None) = call.client.tree().find(name.clone()).await
     {
-        directory = parent(name);
+        directory = name.parent();
     }
     Route::directory(directory)
 }
@@ -91,7 +91,7 @@ pub async fn new_folder(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 
 pub async fn rename(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let from = call.inputs.required_name()?;
-    let (directory, base) = (parent(&from), NameBytes::from(from.base()));
+    let (directory, base) = (from.parent(), NameBytes::from(from.base()));
     form.begin(format_args!("Rename {base}"), Route::directory(directory.clone()));
     form.keep_selection();
     let to = form.text("to", "New name", base, "");
@@ -139,7 +139,7 @@ pub async fn move_into(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let destination = destination.map_err(|error| to.refuse(error))?;
     let (mut sources, mut arrivals, mut missing) = (Vec::new(), Vec::new(), Vec::new());
     for name in names {
-        if parent(&name) == destination {
+        if name.parent() == destination {
             continue;
         }
         let Some(entry) = call.client.tree().find(name.clone()).await? else {
@@ -233,7 +233,7 @@ pub async fn delete(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 
 pub async fn cancel_upload(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = call.inputs.required_name()?;
-    let back = nearest(call, parent(&name)).await;
+    let back = nearest(call, name.parent()).await;
     form.begin(format_args!("Cancel the upload of {name}?"), back);
     form.explain("This frees its space at once. If the upload is still running, it fails.");
     let blob: BlobNumber = call.inputs.text("id").parse().map_err(Failure::usage)?;

@@ -4,7 +4,7 @@ use super::clash::{self, Arrival};
 use super::files::{LISTED_MAX, explain_list, stopped, subject};
 use super::{ActionResult, Call, done, report};
 use crate::form::{Consent, Form, Outcome};
-use crate::listing::{self, SnapshotPath, child, common_parent, name_of, parent};
+use crate::listing::{self, SnapshotPath, child, common_parent, name_of};
 use crate::page;
 use crate::route::{Link, Route};
 use crate::transfer::selected_file;
@@ -65,7 +65,7 @@ pub async fn preview(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let name = call.inputs.required_name()?;
     let [id, version] = ["id", "version"].map(|key| call.inputs.text(key));
     let back =
-        if id.is_empty() { Route::versions(name.clone()) } else { Route::trash(parent(&name)) };
+        if id.is_empty() { Route::versions(name.clone()) } else { Route::trash(name.parent()) };
     form.begin(NameBytes::from(name.base()), back);
 
     let file = selected_file(call.client, &name, call.inputs).await?;
@@ -221,7 +221,7 @@ pub async fn from_snapshot(call: Call<'_>, form: &mut Form<'_>) -> ActionResult 
     let SnapshotPath { directory, snapshot, part } = path;
 
     let base = NameBytes::from(original.base());
-    form.begin(format_args!("Restore {base} from {snapshot}"), Route::directory(parent(&original)));
+    form.begin(format_args!("Restore {base} from {snapshot}"), Route::directory(original.parent()));
     let to = form.text("to", "Restore as", &original, "Choose another name to keep both");
     let is_in_place = *to.path() == *original.as_bytes();
     let command = ShellCommand::dfs("snapshot restore")

@@ -10,7 +10,7 @@ use super::past::age;
 use super::sharing;
 use super::tone::{Icon, Tone};
 use crate::action::Action;
-use crate::listing::{Listing, Place, Reach, name_of, parent};
+use crate::listing::{Listing, Place, Reach, name_of};
 use crate::lookup::{Lookup, PageData};
 use crate::past::relative;
 use crate::route::{Link, Order, Route};
@@ -57,8 +57,11 @@ pub fn heading(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> 
     let original = snapshot.map_or(subject(route).cloned(), |path| path.original());
     let holds_snapshots =
         original.as_ref().is_some_and(|name| name.base() == SNAPSHOTS_DIRECTORY.as_bytes());
-    let directory =
-        if is_file || holds_snapshots { original.as_ref().and_then(parent) } else { original };
+    let directory = if is_file || holds_snapshots {
+        original.as_ref().and_then(FileName::parent)
+    } else {
+        original
+    };
 
     let browse = Route::directory(directory.clone());
     let trash = Route::trash(directory.clone());
@@ -227,7 +230,7 @@ fn entries(list: &List<'_, ListEntry>, directory: Option<&FileName>, listing: &L
             @let label = NameBytes::from(relative(path, directory));
             // A search result names its folder.
             @let location = html! {
-                @if let Some(folder) = parent(path).filter(|folder| Some(folder) != directory) {
+                @if let Some(folder) = path.parent().filter(|folder| Some(folder) != directory) {
                     small { "in " a href=(Route::directory(folder.clone())) { (name(NameBytes::from(relative(&folder, directory)))) } }
                 }
             };

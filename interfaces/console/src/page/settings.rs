@@ -3,7 +3,7 @@
 use super::element::{button, card, counted, facts};
 use super::{grants, sharing};
 use crate::action::Action;
-use crate::listing::{parent, target};
+use crate::listing::target;
 use crate::route::Route;
 use crate::session::Viewer;
 use dfs_client::{Client, ClientError, FileName, Right};
@@ -29,7 +29,7 @@ pub async fn page(
     let total = usage.usage;
 
     // Nobody can lift their own quota, so it belongs to those who manage the folder above.
-    let above = tree.find_with_rights(target(directory.and_then(parent).as_ref())).await;
+    let above = tree.find_with_rights(target(directory.and_then(FileName::parent).as_ref())).await;
     let may_limit = viewer.is_admin
         || (directory.is_some() && above.is_ok_and(|found| found.rights.has(Right::Manage)));
 

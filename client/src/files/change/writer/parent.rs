@@ -22,9 +22,7 @@ impl PinnedParent {
         tree: &Tree,
         file: &FileName,
     ) -> Result<Option<PinnedParent>, ClientError> {
-        let path = file.as_bytes();
-        for end in (0..path.len()).rev().filter(|end| path[*end] == b'/') {
-            let name = FileName::new(&path[..end])?;
+        for name in std::iter::successors(file.parent(), FileName::parent) {
             match tree.find(name.clone()).await {
                 Ok(Some(ListEntry::Directory(directory))) if directory.is_kept => {
                     return Ok(Some(PinnedParent { name, inode: directory.inode }));
@@ -42,10 +40,7 @@ impl PinnedParent {
         tree: &Tree,
         file: &FileName,
     ) -> Result<Option<PinnedParent>, ClientError> {
-        let path = file.as_bytes();
-        let Some(end) = path.iter().rposition(|byte| *byte == b'/') else { return Ok(None) };
-        let name = FileName::new(&path[..end])?;
-
+        let Some(name) = file.parent() else { return Ok(None) };
         match tree.find(name.clone()).await {
             Ok(Some(entry)) => Ok(Some(PinnedParent { name, inode: entry.inode() })),
             Ok(None) => Err(ClientError::Refused(Refusal::DirectoryGone)),

@@ -3,9 +3,11 @@
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::request::{Method, Request};
-use dfs_client::{ClientError, FileName, FileTarget, InodeId, ParentCheck, Replace, Tree};
+use dfs_client::{
+    ClientError, FileName, NameBytes, OperationId, ParentCheck, Replace, RestoreScope, Tree,
+};
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::{BucketRefusal, DirectoryInfo, ListEntry, MoveName, Right};
+use dfs_core::model::{BucketRefusal, DirectoryInfo, ListEntry, MoveName};
 use futures_util::TryStreamExt;
 use futures_util::stream::FuturesUnordered;
 
@@ -34,60 +36,104 @@ async fn check_listable(tree: &Tree, directory: &FileName) -> Result<(), Failure
     (!is_hidden).ok_or(Failure::forbidden("you may not list all of this folder"))
 }
 
-/// Deletes the destination of a COPY or a MOVE, unless that will replace it atomically.
-pub async fn make_way(
-    tree: &Tree,
-    request: &Request,
-    source: &Entry,
-    destination: &Entry,
-) -> Result<(), Failure> {
-    if source.file().is_some() && destination.file().is_some() {
-        return Ok(());
-    }
-
-    // A request that lacks the rights for its source must delete nothing.
-    let name = source.path();
-    let (place, needed) = match request.method {
-        Method::Move => (name.parent(), Right::Read | Right::Write),
-        _ => (Some(name.clone()), Right::Read.into()),
-    };
-    let place = place.map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from);
-    let missing = needed.without(tree.find_with_rights(place).await?.rights);
-    missing.is_empty().ok_or(Failure::forbidden("you may not take the source"))?;
-    if source.file().is_none() && request.method == Method::Copy {
-        check_listable(tree, name).await?;
-    }
-    remove(tree, destination).await
-}
-
 /// Serves a COPY or a MOVE. Its destination is free, unless it and the source are files.
 pub async fn transfer(tree: &Tree, request: &Request, source: &Entry) -> Result<(), Failure> {
     let name = request.destination.as_ref().expect("the request has a destination");
-    let to = ParentCheck::Exists.path(name.clone());
     let replaces = request.header("overwrite") != Some("F");
-
-    if request.method == Method::Move {
-        let (from, expected) = (source.path().clone().into(), Some(source.info.inode()));
-        match tree.rename(MoveName { from, to: to.clone(), replaces, expected }).await {
-            // Copy and delete, as `mv` does on a mount.
-            Err(ClientError::Refused(
-                Refusal::CrossesMark | Refusal::Bucket(BucketRefusal::Sealed),
-            )) => {}
-            result => return Ok(result.map(drop)?),
-        }
+    if try_rename(tree, request, source, name, replaces).await? {
+        return Ok(());
     }
 
+    copy(tree, request, source, name, replaces).await?;
+    if request.method == Method::Move { remove(tree, source).await } else { Ok(()) }
+}
+
+/// Serves a COPY or a MOVE onto `old`, which no single change can replace.
+///
+/// The source first arrives beside `old`, so a lack of rights or quota shows before anything is
+/// deleted. After a failure, the earlier steps are undone as far as the cluster allows.
+pub async fn replace(
+    tree: &Tree,
+    request: &Request,
+    source: &Entry,
+    old: &Entry,
+    deletion: OperationId,
+) -> Result<(), Failure> {
+    let name = old.path();
+    let is_sealed = tree.find_with_rights(name.clone()).await?.is_sealed;
+    (!is_sealed)
+        .ok_or(Failure::forbidden("in a bucket with versioning, delete the destination first"))?;
+
+    let directory = name.parent().as_ref().map_or_default(FileName::prefix);
+    let base = format!("incoming-{:016x}", deletion.0);
+    let interim = FileName::new(NameBytes::concat(&[&directory, base.as_bytes()]))
+        .map_err(ClientError::from)?;
+
+    let is_renamed = try_rename(tree, request, source, &interim, false).await?;
+    let result: Result<(), Failure> = async {
+        if !is_renamed {
+            copy(tree, request, source, &interim, false).await?;
+        }
+        remove(&tree.in_operation(deletion), old).await?;
+        Ok(tree.move_name(interim.clone(), name.clone()).await.map(drop)?)
+    }
+    .await;
+
+    if result.is_err() {
+        // The source leaves first, which frees the quota that `old` needs.
+        if is_renamed {
+            let _ = tree.move_name(interim, source.path().clone()).await;
+        } else if let Ok(Some(arrived)) = tree.find(interim).await {
+            let _ = remove(tree, &arrived.into()).await;
+        }
+        let scope = RestoreScope::Operation(deletion);
+        tree.trash().restore_all(NameBytes::from(name), scope, |_, _| ()).await;
+    } else if request.method == Method::Move && !is_renamed {
+        remove(tree, source).await?;
+    }
+    result
+}
+
+/// Renames the source of a MOVE. Returns false if it must be copied, as `mv` does on a mount.
+async fn try_rename(
+    tree: &Tree,
+    request: &Request,
+    source: &Entry,
+    to: &FileName,
+    replaces: bool,
+) -> Result<bool, ClientError> {
+    if request.method != Method::Move {
+        return Ok(false);
+    }
+
+    let from = source.path().clone().into();
+    let to = ParentCheck::Exists.path(to.clone());
+    match tree.rename(MoveName { from, to, replaces, expected: Some(source.info.inode()) }).await {
+        Err(ClientError::Refused(
+            Refusal::CrossesMark | Refusal::Bucket(BucketRefusal::Sealed),
+        )) => Ok(false),
+        result => result.map(|_| true),
+    }
+}
+
+async fn copy(
+    tree: &Tree,
+    request: &Request,
+    source: &Entry,
+    to: &FileName,
+    replaces: bool,
+) -> Result<(), Failure> {
     match &*source.info {
         ListEntry::File(file) => {
             let replace = if replaces { Replace::Any } else { Replace::Never };
-            tree.copy_revision(file, to, replace).await?;
+            tree.copy_revision(file, ParentCheck::Exists.path(to.clone()), replace).await?;
         }
         ListEntry::Directory(directory) if request.header("depth") == Some("0") => {
-            copy_directory(tree, directory, name.clone()).await?;
+            copy_directory(tree, directory, to.clone()).await?;
         }
-        ListEntry::Directory(directory) => copy_tree(tree, directory, name).await?,
+        ListEntry::Directory(directory) => copy_tree(tree, directory, to).await?,
     }
-    if request.method == Method::Move { remove(tree, source).await } else { Ok(()) }
+    Ok(())
 }
 
 async fn copy_directory(

@@ -45,6 +45,8 @@ pub struct ExchangeState {
     pub(crate) target: Mutex<Option<Entry>>,
     /// The other one that was last looked up or listed.
     pub(crate) latest: Mutex<Option<Entry>>,
+    /// What a COPY or a MOVE is to replace.
+    pub(crate) replaced: Mutex<Option<Entry>>,
     /// The body of a PUT, until it is read.
     pub(crate) upload: Mutex<Option<Body>>,
     pub(crate) locks: Locks,
@@ -96,6 +98,7 @@ impl Exchange {
             request,
             target: Mutex::new(target),
             latest: Mutex::default(),
+            replaced: Mutex::default(),
             upload: Mutex::default(),
             failure: Mutex::default(),
         })))

@@ -13,7 +13,8 @@ use dav_server::fs::{
     OpenOptions, ReadDirMeta,
 };
 use dfs_client::{
-    ClientError, DownloadRequest, FileName, FileReader, FileRevision, InodeId, ParentCheck,
+    ClientError, DownloadRequest, FileName, FileReader, FileRevision, InodeId, OperationId,
+    ParentCheck,
 };
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::types::range::FileSpan;
@@ -107,11 +108,10 @@ impl DavFileSystem for Exchange {
     fn remove_file<'a>(&'a self, path: &'a DavPath) -> FsFuture<'a, ()> {
         self.attempt(async {
             let Some(entry) = self.find(name_of(path)?).await? else { return Ok(None) };
-            let (writer, request) = (self.writer(), &self.request);
-            let source = self.target.lock().clone().filter(|_| request.destination.is_some());
-            match source {
-                Some(source) => change::make_way(writer.tree(), request, &source, &entry).await?,
-                None => change::remove(writer.tree(), &entry).await?,
+            match self.request.destination {
+                // The library clears a destination first. Keep it until the source has arrived.
+                Some(_) => *self.replaced.lock() = Some(entry),
+                None => change::remove(self.writer().tree(), &entry).await?,
             }
             Ok(Some(()))
         })
@@ -124,7 +124,17 @@ impl DavFileSystem for Exchange {
     fn copy<'a>(&'a self, _: &'a DavPath, _: &'a DavPath) -> FsFuture<'a, ()> {
         self.attempt(async {
             let Some(source) = self.target.lock().clone() else { return Ok(None) };
-            change::transfer(self.writer().tree(), &self.request, &source).await.map(Some)
+            let (writer, request) = (self.writer(), &self.request);
+            let replaced = self.replaced.lock().take();
+            match replaced.filter(|old| old.file().is_none() || source.file().is_none()) {
+                Some(old) => {
+                    let deletion = OperationId(self.world.entropy.number());
+                    Box::pin(change::replace(writer.tree(), request, &source, &old, deletion))
+                        .await?;
+                }
+                None => change::transfer(writer.tree(), request, &source).await?,
+            }
+            Ok(Some(()))
         })
     }
 

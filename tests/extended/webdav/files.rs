@@ -51,6 +51,39 @@ fn a_put_keeps_the_files_properties() {
 }
 
 #[test]
+fn a_folder_is_replaced_only_by_a_source_that_has_arrived() {
+    let (s3, drive) = new_drive("dav-replace");
+    let run = |line: &str| s3.cluster.run(&Vec::from_iter(line.split(' '))).succeeds();
+    for name in ["large", "small", "limited", "limited/old"] {
+        expect(201, drive.request("MKCOL", name).send());
+    }
+    expect(201, drive.put("large/a", bytes(2 << 20, 4)).send());
+    expect(201, drive.put("small/a", "new").send());
+    expect(201, drive.put("limited/old/b", "old").send());
+    run("quota home/dav-replace/limited --bytes 1MiB");
+    s3.cluster.put("dav-replace-shared/d/a", b"shared");
+    run("grant dav-replace-shared --user dav-replace --allow list,read");
+    let names = || s3.cluster.names("home/dav-replace/");
+    let names_before = names();
+
+    for (status, method, source) in [
+        (507, "COPY", "large"),
+        (507, "MOVE", "large"),
+        (507, "MOVE", "large/a"),
+        (403, "MOVE", "/dav-replace-shared/d"),
+    ] {
+        expect(status, drive.transfer(method, source, "limited/old").send());
+        assert_eq!(names(), names_before, "{method} {source}");
+        assert_eq!(drive.list("limited").values("D:href").len(), 2);
+    }
+
+    expect(204, drive.transfer("MOVE", "small", "limited/old").send());
+    assert_eq!(drive.get("limited/old/a").text(), "new");
+    expect(404, drive.get("limited/old/b"));
+    run("undelete home/dav-replace/limited/old/b --to home/dav-replace/b");
+}
+
+#[test]
 fn ranges_and_times_are_exact() {
     let (_s3, drive) = new_drive("dav-ranges");
     let content = bytes(9 << 20, 2);

@@ -3,7 +3,6 @@
 use crate::exchange::Exchange;
 use crate::failure::Failure;
 use crate::files::PARALLEL_CHUNKS;
-use crate::property;
 use axum::body::{Body, BodyDataStream};
 use axum::http::header::EXPECT;
 use axum::http::request::Parts;
@@ -73,14 +72,7 @@ pub async fn store(exchange: &Exchange, options: &OpenOptions) -> Result<(), Fai
 
     let result = client.upload(&mut source, upload).await;
     skip(&mut source.stream).await;
-    let file = result?;
-
-    let inode = file.inode;
-    let replaced = exchange.target.lock().replace(ListEntry::File(file).into());
-    if let Some(old) = replaced {
-        // The contents are stored, so the PUT must not report a failure.
-        let _ = property::pass_on(client.tree(), &old, inode).await;
-    }
+    *exchange.target.lock() = Some(ListEntry::File(result?).into());
     Ok(())
 }
 

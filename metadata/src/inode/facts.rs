@@ -12,7 +12,7 @@ use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedAttributes,
     ExtendedChange, FileAttributes, FileMode, FileType, InodeOrigin, NewAttributes,
-    PosixPermissions, is_security_label,
+    PosixPermissions, WEBDAV_ATTRIBUTE, is_security_label,
 };
 use dfs_core::types::id::InodeId;
 
@@ -38,6 +38,14 @@ pub fn replace(
 
     let source = new.attributes.mode.map(|_| new.permissions());
     new.attributes.owner = overrides.owner.or(old.attributes.owner);
+
+    // A PUT keeps a file's properties, and a COPY brings its own (RFC 4918, sections 9.7.1, 9.8.2).
+    if tx.request.is_device
+        && origin == InodeOrigin::File
+        && let Some(properties) = old.extended.0.get(WEBDAV_ATTRIBUTE)
+    {
+        new.extended.0.insert(WEBDAV_ATTRIBUTE.to_owned(), properties.clone());
+    }
 
     // Privileges stay only with an owner that the request has set.
     if overrides.owner.is_none() {

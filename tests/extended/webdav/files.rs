@@ -41,13 +41,20 @@ fn a_condition_holds_until_the_commit() {
 }
 
 #[test]
-fn a_put_keeps_the_files_properties() {
-    let (_s3, drive) = new_drive("dav-properties");
+fn a_put_keeps_the_files_properties_in_one_change_and_a_copy_replaces_them() {
+    let (s3, drive) = new_drive("dav-properties");
     let update = "<propertyupdate xmlns='DAV:'><set><prop><a xmlns='b'>kept</a></prop></set></propertyupdate>";
     expect(201, drive.put("a", "1").send());
     expect(207, drive.request("PROPPATCH", "a").body(update).send());
+    s3.cluster.run(&["watches", "add", "home/dav-properties"]).succeeds();
     expect(204, drive.put("a", "2").send());
     assert!(drive.list("a").text().contains(">kept<"));
+    let history = s3.cluster.run(&["history", "home/dav-properties", "--json"]).succeeds().stdout;
+    assert!(history.contains("created") && !history.contains("attributes_changed"), "{history}");
+
+    expect(201, drive.put("plain", "3").send());
+    expect(204, drive.transfer("COPY", "plain", "a").send());
+    assert!(!drive.list("a").text().contains(">kept<"));
 }
 
 #[test]

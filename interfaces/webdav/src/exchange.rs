@@ -83,16 +83,29 @@ impl Exchange {
         let request = Request::parse(head)?;
         let name = request.target.clone().filter(|_| request.method != Method::Options);
         let target = name.map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from);
+        let locks = Locks::new(client.clone());
         let target = match request.method {
             Method::Get => {
                 let opened = client.tree().open(target).await?;
                 opened.entry.map(|entry| Entry::new(entry, opened.locations))
             }
+            // A lock belongs to its name, whatever has that name now.
+            Method::Unlock => {
+                locks.at_target(&request).await?;
+                None
+            }
+            // Save a round trip: this request is certain to need the locks.
+            Method::Put if request.header("if").is_some() => {
+                let (entry, found) =
+                    tokio::join!(client.tree().find(target), locks.at_target(&request));
+                found?;
+                entry?.map(Entry::from)
+            }
             _ => client.tree().find(target).await?.map(Entry::from),
         };
 
         Ok(Exchange(Arc::new(ExchangeState {
-            locks: Locks::new(client.clone()),
+            locks,
             world: world.clone(),
             client,
             request,

@@ -69,7 +69,8 @@ impl Locks {
         Ok(self.client.sessions().name_locks(&FindNameLocks { path, is_for_change }).await?)
     }
 
-    async fn at_target(&self, request: &Request) -> Result<&NameLocks, Failure> {
+    /// Returns the locks around the request's target.
+    pub async fn at_target(&self, request: &Request) -> Result<&NameLocks, Failure> {
         let is_change = matches!(
             request.method,
             Method::Put | Method::PropPatch | Method::Delete | Method::Move

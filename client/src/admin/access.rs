@@ -7,6 +7,7 @@ use crate::files::level_4::needs_finalizing;
 use crate::files::tree::listing::all_pages;
 use dfs_core::limit::CHANGED_MEMBERS_MAX;
 use dfs_core::model::EVERYONE;
+use dfs_core::model::refusal::Refusal;
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::FileName;
 use dfs_core::wire::metadata::{
@@ -211,16 +212,19 @@ impl Grants<'_> {
 
     /// Returns false if no user or group has this name. A leader of an older release cannot tell.
     ///
+    /// Returns `None` for a group if there are too many users to search them all.
+    ///
     /// # Errors
     /// This client may not manage the directory.
     pub async fn is_known(
         self,
         directory: FileTarget,
         principal: Principal,
-    ) -> Result<bool, ClientError> {
+    ) -> Result<Option<bool>, ClientError> {
         match self.0.ask_cluster(&FindPrincipal { directory, principal }).await {
-            Err(error) if error.is_unknown_request() => Ok(true),
-            reply => reply,
+            Err(error) if error.is_unknown_request() => Ok(Some(true)),
+            Err(ClientError::Refused(Refusal::TooLarge)) => Ok(None),
+            reply => reply.map(Some),
         }
     }
 

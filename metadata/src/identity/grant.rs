@@ -52,10 +52,9 @@ pub fn apply(
 
 /// Returns true if a user or group exists, or has a grant already.
 ///
-/// With more than [`SEARCHED_USERS_MAX`] users, every group may exist.
-///
 /// # Errors
-/// The caller does not manage the directory.
+/// The caller does not manage the directory. [`Refusal::TooLarge`] if there are more than
+/// [`SEARCHED_USERS_MAX`] users, and none of the searched ones is in the group.
 pub fn find_principal(access: &Access<'_>, request: &FindPrincipal) -> Result<bool, MetadataError> {
     let (view, principal) = (access.view, &request.principal);
     access.require(&request.directory, Right::Manage)?;
@@ -80,10 +79,10 @@ pub fn find_principal(access: &Access<'_>, request: &FindPrincipal) -> Result<bo
     let mut users = USERS.range(..).scan();
     for _ in 0..=SEARCHED_USERS_MAX {
         match users.next(view)? {
-            Some((_, user)) if user.groups.contains(group) => break,
+            Some((_, user)) if user.groups.contains(group) => return Ok(true),
             Some(_) => {}
             None => return Ok(false),
         }
     }
-    Ok(true)
+    Err(Refusal::TooLarge.into())
 }

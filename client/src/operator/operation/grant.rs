@@ -52,7 +52,8 @@ pub async fn grant(
 ) -> ChangeResult {
     let rights = if principal.is_anonymous() { allow.for_strangers } else { allow.for_users };
     // Ask first, because a name with a grant counts as known. The change reports any error.
-    let is_known = client.grants().is_known(path.target(), principal.clone()).await.unwrap_or(true);
+    let is_known =
+        client.grants().is_known(path.target(), principal.clone()).await.unwrap_or(Some(true));
     let outcome = match earlier {
         Earlier::Kept => client.grants().grant(path.target(), principal.clone(), rights).await,
         Earlier::Replaced => {
@@ -77,7 +78,11 @@ pub async fn grant(
     }
 
     // A grant to an unknown name succeeds, so warn in case it is a typo.
-    if !is_known {
+    if is_known.is_none() {
+        lines.push(format!(
+            "note: there are too many users to check that the {principal} has members"
+        ));
+    } else if is_known == Some(false) {
         lines.push(match principal {
             Principal::User(_) => format!(
                 "note: there is no {principal}; the grant applies to any certificate with that name"

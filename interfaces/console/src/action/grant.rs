@@ -81,7 +81,13 @@ pub async fn give(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     }
 
     let principal = principal(&kind.value, who.parse(principal_name)?);
-    if !call.client.grants().is_known(directory.target(), principal.clone()).await? {
+    let is_known = call.client.grants().is_known(directory.target(), principal.clone()).await?;
+    if is_known.is_none() {
+        let doubt = format!("There are too many users to check that the {principal} exists.");
+        if form.confirm("The name is spelt correctly", vec![doubt]) == Consent::Missing {
+            return Ok(Outcome::ShowForm);
+        }
+    } else if is_known == Some(false) {
         // On a dashboard, a user may have only a certificate.
         let unknown = format!("there is no {principal}");
         if call.viewer.has_signed_in {

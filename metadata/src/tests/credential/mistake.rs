@@ -79,20 +79,21 @@ fn an_administrator_can_leave_only_if_another_can_sign_in() {
 }
 
 #[test]
-fn a_group_is_unknown_only_if_all_users_were_searched() {
+fn a_search_for_a_group_says_when_it_has_not_seen_all_users() {
     let mut machine = founded();
     machine.once(membership("lab", &["alice"], true)).unwrap();
     let is_known = |view: &dyn StateReader, group: &str| {
         let directory = FileTarget::Inode(InodeId::ROOT);
         let request = FindPrincipal { directory, principal: Principal::Group(group.to_owned()) };
-        crate::find_principal(&Access::of(view, &Caller::Cluster).unwrap(), &request).unwrap()
+        crate::find_principal(&Access::of(view, &Caller::Cluster).unwrap(), &request)
     };
     let groups = ["lab", SNAPSHOTTERS, "lba"];
-    assert_eq!(groups.map(|group| is_known(&machine.state, group)), [true, true, false]);
+    assert_eq!(groups.map(|group| is_known(&machine.state, group).unwrap()), [true, true, false]);
 
     let mut state = crate::table::StateOverlay::new(&machine.state);
     for number in 0..dfs_core::limit::SEARCHED_USERS_MAX {
         USERS.put(&mut state, number.to_string(), &Default::default());
     }
-    assert!(is_known(&state, "lba"));
+    let outcome = is_known(&state, "lba");
+    assert!(matches!(outcome, Err(crate::table::MetadataError::Refused(Refusal::TooLarge))));
 }

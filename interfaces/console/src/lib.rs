@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `listener`, `server`, `access` | HTTP, and the checks of each request |
 //! | `sign_in`, `throttle`, `session` | The ways in, and each browser's own client of the cluster |
-//! | `poller`, `lookup` | The cluster's state, and the data of one page |
+//! | `poller`, `outage`, `lookup` | The cluster's state, and the data of one page |
 //! | `page` | HTML |
 //! | `form`, `action`, `transfer`, `archive` | Changes, uploads and downloads |
 //! | `drive` | WebDAV requests, and the sessions of their devices |
@@ -32,6 +32,7 @@ mod listener;
 mod listing;
 mod lookup;
 mod observation;
+mod outage;
 mod page;
 mod past;
 mod poller;

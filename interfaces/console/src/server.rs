@@ -3,6 +3,7 @@
 use crate::access::{self, OneTimeToken};
 use crate::action::{Action, Call};
 use crate::form::{Form, Inputs, Outcome, SELECTION_BYTES_MAX};
+use crate::outage::OutageDetector;
 use crate::page::{self, Context, notice};
 use crate::route::Route;
 use crate::session::{Connection, Session, Sessions, Viewer};
@@ -98,6 +99,8 @@ pub struct Site {
     pub entrance: Entrance,
     pub sessions: Sessions,
     pub throttle: Throttle,
+    /// For sign-ins. Each user's sessions have another.
+    pub outage: OutageDetector,
     /// The sessions of WebDAV clients.
     pub devices: Sessions,
     pub visits: Visits,
@@ -114,6 +117,7 @@ impl Site {
             devices,
             visits: Visits::new(world.clone()),
             throttle: Throttle::default(),
+            outage: OutageDetector::default(),
             world,
             entrance,
             memory,

@@ -4,6 +4,7 @@ use crate::S3Address;
 use crate::access::{self, fingerprint};
 use crate::lookup::Lookups;
 use crate::observation::{LeaderReport, Observation};
+use crate::outage::OutageDetector;
 use crate::poller::{self, Poller};
 use axum::http::HeaderMap;
 use dfs_client::s3::{Endpoint, discover};
@@ -20,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 /// Maximum number of sessions. Another one replaces the one that has been idle longest.
 const SESSIONS_MAX: usize = 4096;
@@ -30,8 +31,6 @@ const CONNECTED_SESSIONS_MAX: usize = 256;
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// How often idle sessions are looked for.
 const SWEEP_PAUSE: Duration = Duration::from_secs(5);
-/// If the leader takes longer to confirm a session, the page says that there is no leader.
-const LEADER_WITHIN: Duration = Duration::from_secs(4);
 /// Maximum number of one user's pages and forms that are worked on at once.
 const PAGES_MAX: usize = 8;
 /// How often a running transfer checks that its session has not ended.
@@ -46,6 +45,7 @@ pub struct UserShare {
     pub small_memory: Arc<Semaphore>,
     pub pages: Arc<Semaphore>,
     last_known: Arc<Mutex<LastKnown>>,
+    outage: Arc<OutageDetector>,
 }
 
 /// What the leader last told a user. It outlasts idle connections, for the pages in an outage.
@@ -62,6 +62,7 @@ impl Default for UserShare {
             small_memory: Arc::new(Semaphore::new(crate::transfer::USER_SMALL_MEMORY_MIB)),
             pages: Arc::new(Semaphore::new(PAGES_MAX)),
             last_known: Arc::default(),
+            outage: Arc::default(),
         }
     }
 }
@@ -172,15 +173,14 @@ impl Connection {
     /// Fails if the leader refuses the session.
     pub async fn identify(&self) -> Result<(Viewer, Arc<Observation>), ClientError> {
         let peer = self.client.identity();
-        let has_leader = match timeout(LEADER_WITHIN, self.client.users().who_am_i()).await {
-            Ok(Ok(caller)) => {
+        let has_leader = match self.share.outage.ask(self.client.users().who_am_i()).await {
+            Ok(caller) => {
                 self.share.last_known.lock().user = Some(caller.user);
                 true
             }
-            Ok(Err(error)) if error.kind() == ErrorKind::Unavailable => false,
-            Ok(Err(error)) if peer.is_session => return Err(error),
-            Ok(Err(_)) => true,
-            Err(_) => false,
+            Err(error) if error.kind() == ErrorKind::Unavailable => false,
+            Err(error) if peer.is_session => return Err(error),
+            Err(_) => true,
         };
 
         let user = self.share.last_known.lock().user.clone();

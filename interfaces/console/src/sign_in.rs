@@ -22,11 +22,7 @@ use dfs_core::model::provider_error;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::wire::metadata::{AuthorizationCode, Password, SignInProof, SignOnRefusal};
 use dfs_transport::small_file::decode_lossy;
-use std::time::Duration;
-use tokio::time::timeout;
 
-/// How long the sign-in page waits for the list of providers.
-const LEADER_WITHIN: Duration = Duration::from_secs(4);
 /// The path to which providers send the browser back.
 const CALLBACK: &str = "/sign-in/callback";
 const NO_LEADER: &str = "No metadata leader is responding, so nobody can sign in right now.";
@@ -55,9 +51,25 @@ pub async fn respond(
     inputs: &Inputs,
     origin: Option<&str>,
 ) -> Response {
+    if page == "callback" && origin.is_none() {
+        return html(StatusCode::OK, notice::callback(CALLBACK, inputs));
+    }
+
+    // This also finds an outage. A sign-in cannot be cut short, since it may use up a password.
+    let issuers = site.outage.ask(console.gateway.sign_on().console_providers()).await;
+    let show = |status: StatusCode, message: Option<&str>| {
+        let issuers = issuers.as_deref().unwrap_or_default();
+        html(status, notice::sign_in(issuers, inputs.text("user"), message))
+    };
+    let error = issuers.as_ref().err();
+    if error.is_some_and(|error| error.kind() == ErrorKind::Unavailable) {
+        let status =
+            if origin.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
+        return show(status, Some(NO_LEADER));
+    }
+
     let result = match (page, origin) {
-        ("callback", None) => return html(StatusCode::OK, notice::callback(CALLBACK, inputs)),
-        (_, None) => return sign_in_page(console, StatusCode::OK, inputs, None).await,
+        (_, None) => return show(StatusCode::OK, error.map(ToString::to_string).as_deref()),
         ("provider", Some(origin)) => {
             site.throttle.check(head, forward(site, console, inputs.text("issuer"), origin)).await
         }
@@ -80,7 +92,7 @@ pub async fn respond(
         }
         Err(error) => Failure::from(error).message,
     };
-    sign_in_page(console, StatusCode::FORBIDDEN, inputs, Some(&message)).await
+    show(StatusCode::FORBIDDEN, Some(&message))
 }
 
 /// Returns the proof in the form for a password. Chooses the replacement for a one-time password.
@@ -97,23 +109,6 @@ fn password_proof(site: &Site, inputs: &Inputs) -> SignInProof {
 
 fn refusal(reason: &str) -> ClientError {
     ClientError::Refused(Refusal::SignOn(SignOnRefusal::Code(reason.to_owned())))
-}
-
-async fn sign_in_page(
-    console: &Console,
-    status: StatusCode,
-    inputs: &Inputs,
-    message: Option<&str>,
-) -> Response {
-    let (issuers, outage) =
-        match timeout(LEADER_WITHIN, console.gateway.sign_on().console_providers()).await {
-            Ok(Ok(issuers)) => (issuers, None),
-            Ok(Err(error)) if error.kind() != ErrorKind::Unavailable => {
-                (Vec::new(), Some(error.to_string()))
-            }
-            _ => (Vec::new(), Some(NO_LEADER.to_owned())),
-        };
-    html(status, notice::sign_in(&issuers, inputs.text("user"), message.or(outage.as_deref())))
 }
 
 /// Sends the browser to a provider with an authentication request.

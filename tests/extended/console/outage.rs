@@ -44,8 +44,13 @@ fn active_and_idle_sessions_say_what_is_known_and_show_no_dead_node_as_up() {
         ("clients", &["cannot be shown without a leader"]),
         ("files", &["No metadata leader is responding"]),
     ];
-    // Each page waits some seconds for a leader.
     thread::scope(|scope| {
+        scope.spawn(|| {
+            // A sign-in that had been tried would get 403, after the client's whole timeout.
+            let response = console.send_password("olga", &password);
+            assert_eq!(response.status, 503);
+            assert!(response.text().contains("No metadata leader is responding"));
+        });
         for session in [&idle, &active] {
             for (page, parts) in pages {
                 scope.spawn(move || {

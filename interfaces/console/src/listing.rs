@@ -32,8 +32,10 @@ const PICTURE_BYTES_MAX: u64 = 32 << 20;
 const PREVIEW_WITHIN: Duration = Duration::from_secs(2);
 
 /// What the viewer can do at a path.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Place {
+    /// What is there, if the viewer can see it.
+    pub entry: Option<ListEntry>,
     /// The viewer's rights, without those that the place's being read-only rules out.
     pub rights: Rights,
     /// True in a bucket with versioning, where nothing can be moved.
@@ -91,6 +93,7 @@ pub enum Preview {
 }
 
 /// A path inside a snapshot.
+#[derive(Clone)]
 pub struct SnapshotPath {
     /// The directory of which the snapshot was taken; `None` for the root.
     pub directory: Option<FileName>,
@@ -176,11 +179,8 @@ async fn find_bucket(client: &Client, path: Option<&FileName>) -> Option<FoundBu
 }
 
 impl Place {
-    /// Looks up a path, or the root. Also returns what is there, if the viewer can see it.
-    pub async fn fetch(
-        client: &Client,
-        path: Option<&FileName>,
-    ) -> Result<(Place, Option<ListEntry>), ClientError> {
+    /// Looks up a path, or the root.
+    pub async fn fetch(client: &Client, path: Option<&FileName>) -> Result<Place, ClientError> {
         let tree = client.tree();
         let snapshot = async { SnapshotPath::find(client, path?).await };
         let (found, bucket, snapshot) =
@@ -191,7 +191,7 @@ impl Place {
 
         // A user can pass through a directory to a grant, without any right on it.
         let found = match found {
-            Err(error) if error.kind() == ErrorKind::Denied => return Ok((place, None)),
+            Err(error) if error.kind() == ErrorKind::Denied => return Ok(place),
             found => found?,
         };
         let is_past = found.entry.as_ref().is_some_and(|entry| entry.in_snapshot().is_some());
@@ -207,7 +207,7 @@ impl Place {
             let original = tree.find_with_rights(original).await;
             place.may_restore = original.is_ok_and(|found| found.rights.has(Right::Add));
         }
-        Ok((place, found.entry))
+        Ok(Place { entry: found.entry, ..place })
     }
 
     /// Returns true if the viewer may add files, but not list them.
@@ -233,40 +233,40 @@ impl Place {
 
 impl Reach {
     pub const ALL: Reach = Reach { may_list: true, has_past: true };
+    pub const NONE: Reach = Reach { may_list: false, has_past: false };
 
-    pub async fn fetch(tree: &Tree, path: Option<&FileName>) -> Reach {
-        let found = tree.find_with_rights(target(path)).await;
-        let rights = found.map_or(Rights::NONE, |found| found.rights);
-        let below = ListDeleted { prefix: prefix(path), whole_name: false, after: None, limit: 1 };
-        Reach {
-            may_list: rights.has(Right::List),
-            has_past: rights.has(Right::ListHistory)
-                || tree.list_deleted_page(&below).await.is_ok(),
-        }
+    /// Returns the reach of a viewer with these rights at `path`.
+    pub async fn fetch(
+        tree: &Tree,
+        path: Option<&FileName>,
+        rights: Rights,
+    ) -> Result<Reach, ClientError> {
+        let has_past = rights.has(Right::ListHistory) || may_see_past(tree, path).await?;
+        Ok(Reach { may_list: rights.has(Right::List), has_past })
+    }
+}
+
+/// Returns true if the viewer may list the trash of a directory, or of one below it.
+pub async fn may_see_past(tree: &Tree, directory: Option<&FileName>) -> Result<bool, ClientError> {
+    let below = ListDeleted { prefix: prefix(directory), whole_name: false, after: None, limit: 1 };
+    match tree.list_deleted_page(&below).await {
+        Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::NotFound) => Ok(false),
+        page => page.map(|_| true),
     }
 }
 
 impl Listing {
-    /// Looks up a directory, without its entries.
-    async fn open(
-        client: &Client,
-        directory: Option<&FileName>,
-    ) -> Result<(Listing, Option<InodeId>), ClientError> {
-        let (place, entry) = Place::fetch(client, directory).await?;
+    /// Returns the listing of a directory, as yet without entries.
+    fn new(directory: Option<&FileName>, place: Place) -> Result<Listing, ClientError> {
         let may_list = place.rights.has(Right::List);
-        match entry {
+        let (entries, inode) = match &place.entry {
             Some(ListEntry::Directory(info)) => {
-                let entries = may_list.then_some(info.entries);
-                Ok((
-                    Listing { place, entries, inode: Some(info.inode), ..Listing::default() },
-                    Some(info.inode),
-                ))
+                (may_list.then_some(info.entries), Some(info.inode))
             }
-            None if !may_list || directory.is_none() => {
-                Ok((Listing { place, ..Listing::default() }, None))
-            }
-            _ => Err(ClientError::NotFound { target: target(directory) }),
-        }
+            None if !may_list || directory.is_none() => (None, None),
+            _ => return Err(ClientError::NotFound { target: target(directory) }),
+        };
+        Ok(Listing { place, entries, inode, ..Listing::default() })
     }
 
     /// Adds what is shared here, and with the viewer.
@@ -280,11 +280,11 @@ impl Listing {
     pub async fn search(
         client: &Client,
         directory: Option<&FileName>,
+        place: Place,
         view: &ListView,
     ) -> Result<Listing, ClientError> {
-        let (listing, _) = Listing::open(client, directory).await?;
-        let mut listing =
-            Listing { rows: search::step(client.tree(), directory, view).await?, ..listing };
+        let mut listing = Listing::new(directory, place)?;
+        listing.rows = search::step(client.tree(), directory, view).await?;
         listing.add_missing_sizes(client).await;
         Ok(listing)
     }
@@ -306,16 +306,17 @@ impl Listing {
     pub async fn fetch(
         client: &Client,
         directory: Option<&FileName>,
+        place: Place,
         view: &ListView,
     ) -> Result<Listing, ClientError> {
         let tree = client.tree();
-        let (mut listing, inode) = Listing::open(client, directory).await?;
+        let mut listing = Listing::new(directory, place)?;
         let requests_max =
             if view.first_page() == ListView::ALL { PLAIN_REQUESTS_MAX } else { REQUESTS_MAX };
 
         let mut after = None;
         for _ in 0..REQUESTS_MAX {
-            let Some(inode) = inode else { break };
+            let Some(inode) = listing.inode else { break };
             let Ok(page) = tree.usage_page(inode, after).await else { break };
             let sizes = page.directories.iter().map(|(_, usage)| (usage.inode, usage.bytes));
             listing.sizes.extend(sizes);
@@ -385,14 +386,14 @@ impl FileView {
         client: &Client,
         viewer: &Viewer,
         name: FileName,
+        place: Place,
         chunks_from: Option<u64>,
     ) -> Result<FileView, ClientError> {
-        let file = client.tree().stat(name.clone()).await?;
+        let file = client.tree().stat(name).await?;
         let chunks = async { ChunkMap::fetch(client, file.clone(), chunks_from?).await.ok() };
-        let (chunks, preview, place) =
-            tokio::join!(chunks, preview(client, &file), Place::fetch(client, Some(&name)));
+        let (chunks, preview) = tokio::join!(chunks, preview(client, &file));
         let sharing = sharing::of_file(client, viewer, &file).await;
-        Ok(FileView { place: place?.0, sharing, preview, chunks, file })
+        Ok(FileView { place, sharing, preview, chunks, file })
     }
 }
 

@@ -3,7 +3,7 @@
 //! A lookup sends a bounded number of requests. Each session keeps its last lookups, but shows them
 //! again only while there is no leader.
 
-use crate::listing::{FileView, Listing, Reach};
+use crate::listing::{FileView, Listing, Place, Reach};
 use crate::observation::Observation;
 use crate::page;
 use crate::past::{self, PastList};
@@ -66,20 +66,19 @@ impl Lookups {
         observation: &Observation,
         viewer: &Viewer,
     ) -> Option<Arc<Lookup>> {
-        let subject = match Box::pin(self.fetch(route, observation, viewer)).await {
+        let (subject, reach) = match self.locate(route, observation).await {
+            Ok((place, reach)) => {
+                (Box::pin(self.fetch(route, place, observation, viewer)).await, reach)
+            }
+            Err(error) => (Some(Err(error)), Reach::NONE),
+        };
+        let subject = match subject {
             Some(Ok(PageData::Directory(listing))) => {
                 let listing = Box::pin(listing.with_sharing(&self.client, viewer)).await;
                 Some(Ok(PageData::Directory(Box::new(listing))))
             }
+            Some(Err(error)) if error.kind() == ErrorKind::Unavailable => None,
             subject => subject,
-        };
-        let subject = subject.filter(
-            |result| !matches!(result, Err(error) if error.kind() == ErrorKind::Unavailable),
-        );
-
-        let reach = match subject.as_ref().and(route.place()) {
-            Some(path) => Box::pin(Reach::fetch(self.client.tree(), path)).await,
-            None => Reach::ALL,
         };
 
         let mut kept = self.kept.lock();
@@ -95,6 +94,20 @@ impl Lookups {
             kept.truncate(KEPT_PAGES_MAX);
         }
         kept.iter().find(|(other, _)| other == route).map(|(_, lookup)| Arc::clone(lookup))
+    }
+
+    /// Looks up the path of a page about files, once for its content and its links.
+    async fn locate(
+        &self,
+        route: &Route,
+        observation: &Observation,
+    ) -> Result<(Place, Reach), ClientError> {
+        let Some(path) = route.place().filter(|_| observation.has_leader) else {
+            return Ok((Place::default(), Reach::ALL));
+        };
+        let place = Box::pin(Place::fetch(&self.client, path)).await?;
+        let reach = Reach::fetch(self.client.tree(), path, place.rights).await?;
+        Ok((place, reach))
     }
 
     /// Returns a node's report about itself, or `None` if the node is unknown.
@@ -122,6 +135,7 @@ impl Lookups {
     async fn fetch(
         &self,
         route: &Route,
+        place: Place,
         observation: &Observation,
         viewer: &Viewer,
     ) -> Option<Result<PageData, ClientError>> {
@@ -136,9 +150,9 @@ impl Lookups {
             // The remaining pages need a request to the leader.
             _ if !observation.has_leader => return None,
             Route::Directory { name, view } => {
-                match (Listing::fetch(client, name.as_ref(), &view).await, name) {
+                match (Listing::fetch(client, name.as_ref(), place.clone(), &view).await, name) {
                     (Err(ClientError::NotFound { .. }), Some(name)) => {
-                        FileView::fetch(client, viewer, name, None)
+                        FileView::fetch(client, viewer, name, place, None)
                             .await
                             .map(Box::new)
                             .map(PageData::File)
@@ -146,12 +160,12 @@ impl Lookups {
                     (listing, _) => listing.map(Box::new).map(PageData::Directory),
                 }
             }
-            Route::Search { name, view } => Listing::search(client, name.as_ref(), &view)
+            Route::Search { name, view } => Listing::search(client, name.as_ref(), place, &view)
                 .await
                 .map(Box::new)
                 .map(PageData::Directory),
             Route::File { name, from } => {
-                FileView::fetch(client, viewer, name, viewer.is_observer.then_some(from))
+                FileView::fetch(client, viewer, name, place, viewer.is_observer.then_some(from))
                     .await
                     .map(Box::new)
                     .map(PageData::File)
@@ -162,22 +176,26 @@ impl Lookups {
             Route::SnapshotRoots => {
                 snapshot_list::roots(tree, viewer).await.map(PageData::SnapshotRoots)
             }
-            Route::Snapshots { name } => {
-                SnapshotList::fetch(client, viewer, name.as_ref()).await.map(PageData::Snapshots)
-            }
-            Route::Trash { name, view } => {
-                past::trash(client, name.as_ref(), &view).await.map(Box::new).map(PageData::Trash)
-            }
+            Route::Snapshots { name } => SnapshotList::fetch(client, viewer, name.as_ref(), &place)
+                .await
+                .map(PageData::Snapshots),
+            Route::Trash { name, view } => past::trash(client, name.as_ref(), place, &view)
+                .await
+                .map(Box::new)
+                .map(PageData::Trash),
             Route::Activity { name, minutes } => {
                 let now = self.world.wall_clock.now();
-                page::activity::page(client, name, minutes, now).await.map(PageData::Content)
+                page::activity::page(client, name, &place, minutes, now)
+                    .await
+                    .map(PageData::Content)
             }
-            Route::Settings { name } => {
-                page::settings::page(client, viewer, name.as_ref()).await.map(PageData::Content)
-            }
-            Route::Versions { name, view } => {
-                past::versions(client, &name, &view).await.map(Box::new).map(PageData::Versions)
-            }
+            Route::Settings { name } => page::settings::page(client, viewer, name.as_ref(), &place)
+                .await
+                .map(PageData::Content),
+            Route::Versions { name, view } => past::versions(client, &name, place, &view)
+                .await
+                .map(Box::new)
+                .map(PageData::Versions),
             Route::Buckets => page::buckets::list(client, viewer).await.map(PageData::Content),
             Route::Bucket(name) => {
                 page::buckets::one(client, viewer, &name).await.map(PageData::Content)

@@ -51,10 +51,10 @@ pub fn relative<'n>(path: &'n FileName, directory: Option<&FileName>) -> &'n [u8
 pub async fn trash(
     client: &Client,
     name: Option<&FileName>,
+    place: Place,
     view: &ListView,
 ) -> Result<PastList<DeletedFile>, ClientError> {
-    let (place, entry) = Place::fetch(client, name).await?;
-    let whole_name = matches!(entry, Some(ListEntry::File(_)));
+    let whole_name = matches!(place.entry, Some(ListEntry::File(_)));
     let prefix = if whole_name { name.map_or_default(NameBytes::from) } else { prefix(name) };
     let is_filtered = !Pattern::new(&view.filter).is_empty();
 
@@ -103,17 +103,17 @@ pub async fn trash(
 pub async fn versions(
     client: &Client,
     name: &FileName,
+    place: Place,
     view: &ListView,
 ) -> Result<PastList<ObjectSummary>, ClientError> {
-    let (place, entry) = Place::fetch(client, Some(name)).await?;
-    let is_of_file = matches!(entry, Some(ListEntry::File(_)));
+    let is_of_file = matches!(place.entry, Some(ListEntry::File(_)));
     let Some(bucket) = place.bucket.clone().filter(|bucket| bucket.versioning != Versioning::Off)
     else {
         return Ok(PastList::new(client, place, is_of_file, Rows::default()).await);
     };
 
     // A path that no longer exists may have been a file or a directory.
-    let is_directory = matches!(entry, Some(ListEntry::Directory(_)));
+    let is_directory = matches!(place.entry, Some(ListEntry::Directory(_)));
     let start = if is_directory { name.prefix() } else { name.into() };
     let start =
         String::from_utf8_lossy(&start).split_once('/').map_or_default(|(_, key)| key.to_owned());

@@ -1,6 +1,6 @@
 //! Finds the snapshots that contain a directory: its own, and those of the directories above it.
 
-use crate::listing::{Reach, prefix, target};
+use crate::listing::{Place, may_see_past, prefix};
 use crate::session::Viewer;
 use dfs_client::{Client, ClientError, ErrorKind, FileName, NameBytes, Right, Tree};
 use dfs_core::wire::metadata::{RootInfo, SNAPSHOTS_DIRECTORY, SNAPSHOTTERS, SnapshotInfo};
@@ -34,7 +34,7 @@ pub async fn roots(tree: &Tree, viewer: &Viewer) -> Result<Vec<RootInfo>, Client
     let mut roots = Vec::new();
     for root in tree.snapshot_roots().await? {
         let directory = FileName::new(&root.directory).ok();
-        if viewer.is_admin || Reach::fetch(tree, directory.as_ref()).await.has_past {
+        if viewer.is_admin || may_see_past(tree, directory.as_ref()).await? {
             roots.push(root);
         }
     }
@@ -46,6 +46,7 @@ impl SnapshotList {
         client: &Client,
         viewer: &Viewer,
         directory: Option<&FileName>,
+        place: &Place,
     ) -> Result<SnapshotList, ClientError> {
         let tree = client.tree();
         let mut list = SnapshotList::default();
@@ -88,9 +89,7 @@ impl SnapshotList {
         }
         list.snapshots.sort_by_key(|snapshot| Reverse(snapshot.info.number));
 
-        let found = tree.find_with_rights(target(directory)).await;
-        let may_manage =
-            found.is_ok_and(|found| found.entry.is_some() && found.rights.has(Right::Manage));
+        let may_manage = place.entry.is_some() && place.rights.has(Right::Manage);
         list.may_take = may_manage && (viewer.is_admin || viewer.is_in(SNAPSHOTTERS));
         Ok(list)
     }

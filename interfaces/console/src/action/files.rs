@@ -155,11 +155,11 @@ pub async fn move_into(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
         return Ok(Outcome::ShowForm);
     };
 
-    let (place, entry) = Place::fetch(call.client, destination.as_ref()).await?;
+    let place = Place::fetch(call.client, destination.as_ref()).await?;
     let gone = format!("skipped {}, which no longer existed", subject(&missing));
     if !place.rights.has(Right::Add) {
         return Err(to.refuse(Failure::new(FailureKind::Denied, "you may not add files there")));
-    } else if !matches!(entry, Some(ListEntry::Directory(_))) {
+    } else if !matches!(place.entry, Some(ListEntry::Directory(_))) {
         return Err(to.refuse(Failure::not_found(format_args!("no such folder: {}", to.path()))));
     } else if sources.is_empty() && missing.is_empty() {
         return Err(to.refuse(Failure::usage("choose another folder than the present one")));

@@ -4,7 +4,7 @@ use super::command::capitalised;
 use super::element::{banner, button, empty, name, shown_of, table_or, time};
 use super::tone::Tone;
 use crate::action::Action;
-use crate::listing::{ROWS_MAX, prefix, target};
+use crate::listing::{Place, ROWS_MAX, prefix};
 use crate::route::Route;
 use dfs_client::report::change_text;
 use dfs_client::{Client, ClientError, ErrorKind, FileName, NameBytes, Right, WallTime};
@@ -21,13 +21,13 @@ const PAGES_MAX: usize = 32;
 pub async fn page(
     client: &Client,
     directory: Option<FileName>,
+    place: &Place,
     minutes: u64,
     now: WallTime,
 ) -> Result<Html, ClientError> {
     let path = prefix(directory.as_ref());
     let link = |action: Action| action.link().with_some("name", directory.as_ref());
-    let found = client.tree().find_with_rights(target(directory.as_ref())).await;
-    let may_manage = found.is_ok_and(|found| found.rights.has(Right::Manage));
+    let may_manage = place.rights.has(Right::Manage);
     let start = WallTime(now.0.saturating_sub(minutes.saturating_mul(60_000)));
     let mut reader = client.tree().feed().changes(path.clone(), FeedStart::Time(start));
 

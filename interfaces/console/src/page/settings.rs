@@ -3,7 +3,7 @@
 use super::element::{button, card, counted, facts};
 use super::{grants, sharing};
 use crate::action::Action;
-use crate::listing::target;
+use crate::listing::{Place, target};
 use crate::route::Route;
 use crate::session::Viewer;
 use dfs_client::{Client, ClientError, FileName, Right};
@@ -16,16 +16,16 @@ pub async fn page(
     client: &Client,
     viewer: &Viewer,
     directory: Option<&FileName>,
+    place: &Place,
 ) -> Result<Html, ClientError> {
     let (tree, snapshots) = (client.tree(), client.snapshots(directory.cloned()));
-    let (found, usage, class, schedule, access) = tokio::join!(
-        tree.find_with_rights(target(directory)),
+    let (usage, class, schedule, access) = tokio::join!(
         tree.usage(target(directory)),
         tree.class(target(directory)),
         snapshots.schedule(),
         client.grants().effective(target(directory)),
     );
-    let (usage, may_manage) = (usage?, found?.rights.has(Right::Manage));
+    let (usage, may_manage) = (usage?, place.rights.has(Right::Manage));
     let total = usage.usage;
 
     // Nobody can lift their own quota, so it belongs to those who manage the folder above.

@@ -7,7 +7,7 @@ use dfs_client::{
     ClientError, FileName, NameBytes, OperationId, ParentCheck, Replace, RestoreScope, Tree,
 };
 use dfs_core::model::refusal::Refusal;
-use dfs_core::model::{BucketRefusal, DirectoryInfo, ListEntry, MoveName};
+use dfs_core::model::{BucketRefusal, DirectoryInfo, IfNotEmpty, ListEntry, MoveName};
 use futures_util::TryStreamExt;
 use futures_util::stream::FuturesUnordered;
 
@@ -45,7 +45,7 @@ pub async fn transfer(tree: &Tree, request: &Request, source: &Entry) -> Result<
     }
 
     copy(tree, request, source, name, replaces).await?;
-    if request.method == Method::Move { remove(tree, source).await } else { Ok(()) }
+    finish_copy(tree, request, source).await
 }
 
 /// Serves a COPY or a MOVE onto `old`, which no single change can replace.
@@ -88,20 +88,23 @@ pub async fn replace(
         }
         let scope = RestoreScope::Operation(deletion);
         tree.trash().restore_all(NameBytes::from(name), scope, |_, _| ()).await;
-    } else if request.method == Method::Move && !is_renamed {
-        remove(tree, source).await?;
+    } else if !is_renamed {
+        finish_copy(tree, request, source).await?;
     }
     result
 }
 
-/// Renames the source of a MOVE. Returns false if it must be copied, as `mv` does on a mount.
+/// Renames the source of a MOVE. Returns false if it must be copied.
+///
+/// A directory with entries is never moved by copying. That would drop its grants and share links,
+/// and whatever is written meanwhile.
 async fn try_rename(
     tree: &Tree,
     request: &Request,
     source: &Entry,
     to: &FileName,
     replaces: bool,
-) -> Result<bool, ClientError> {
+) -> Result<bool, Failure> {
     if request.method != Method::Move {
         return Ok(false);
     }
@@ -111,9 +114,30 @@ async fn try_rename(
     match tree.rename(MoveName { from, to, replaces, expected: Some(source.info.inode()) }).await {
         Err(ClientError::Refused(
             Refusal::CrossesMark | Refusal::Bucket(BucketRefusal::Sealed),
-        )) => Ok(false),
-        result => result.map(|_| true),
+        )) => {
+            let has_entries =
+                matches!(&*source.info, ListEntry::Directory(info) if info.entries > 0);
+            let reason = "this folder cannot be moved there; copy it, and then delete it";
+            if has_entries { Err(Failure::forbidden(reason)) } else { Ok(false) }
+        }
+        result => Ok(result.map(|_| true)?),
     }
+}
+
+/// Deletes the source of a MOVE that has been copied, unless it has changed.
+async fn finish_copy(tree: &Tree, request: &Request, source: &Entry) -> Result<(), Failure> {
+    if request.method != Method::Move {
+        return Ok(());
+    }
+
+    let name = source.path().clone();
+    let Some(copied) = source.file() else {
+        let expected = Some(source.info.inode());
+        return Ok(tree.remove_directory(name, IfNotEmpty::Fail, expected).await?);
+    };
+    let is_unchanged = tree.stat(name.clone()).await?.revision() == copied.revision();
+    is_unchanged.ok_or(ClientError::Replaced { name })?;
+    remove(tree, source).await
 }
 
 async fn copy(

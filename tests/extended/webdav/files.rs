@@ -132,7 +132,7 @@ fn changes_reach_the_trash_and_the_feed_under_the_users_name() {
 }
 
 #[test]
-fn a_folder_moves_out_of_a_directory_with_snapshots_whose_files_stay_readable() {
+fn only_an_empty_folder_moves_out_of_a_directory_with_snapshots_whose_files_stay_readable() {
     let (s3, drive) = new_drive("dav-boundary");
     for name in ["kept", "kept/d", "kept/d/empty"] {
         expect(201, drive.request("MKCOL", name).send());
@@ -140,9 +140,17 @@ fn a_folder_moves_out_of_a_directory_with_snapshots_whose_files_stay_readable() 
     expect(201, drive.put("kept/d/a", "text").send());
     s3.cluster.run(&["snapshot", "create", "home/dav-boundary/kept", "monday"]).succeeds();
 
-    expect(201, drive.transfer("MOVE", "kept/d/", "d/").send());
+    expect(403, drive.transfer("MOVE", "kept/d/", "d/").send());
+    expect(201, drive.transfer("COPY", "kept/d/", "d/").send());
     assert_eq!(drive.list("d").values("D:href").len(), 3);
-    expect(404, drive.list("kept/d"));
+    expect(201, drive.transfer("MOVE", "kept/d/empty/", "empty/").send());
+    expect(404, drive.list("kept/d/empty"));
+
+    // Only the last step of replacing such a directory is refused, so its contents come back.
+    expect(403, drive.transfer("MOVE", "empty/", "kept/").send());
+    assert_eq!(drive.get("kept/d/a").text(), "text");
+    expect(207, drive.list("empty"));
+    expect(204, drive.request("DELETE", "kept/d").send());
     assert_eq!(drive.get("kept/.snapshots/monday/d/a").text(), "text");
     expect(403, drive.put("kept/.snapshots/monday/d/a", "other").send());
 }

@@ -7,7 +7,7 @@ use crate::listing::{common_parent, name_of, prefix};
 use crate::server::Site;
 use crate::session::Connection;
 use crate::transfer::{self, PARALLEL_CHUNKS, PIECE_BYTES, SILENCE_MAX, TRANSFER_MIB};
-use crate::visit::is_offered;
+use crate::visit::{is_offered, is_unfinished};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -76,7 +76,9 @@ pub async fn download(
     site.world.scope.spawn_request(async move {
         let _permits = permits;
         let output = Output { buffer: Mutex::default(), sender };
-        let entries = Entries { client, selection, listing: None, ahead: VecDeque::new() };
+        let is_for_visitor = ShareId::of_session(&client.identity().name).is_some();
+        let entries =
+            Entries { client, is_for_visitor, selection, listing: None, ahead: VecDeque::new() };
         let write =
             async { Ok(write(entries, prefix(directory.as_ref()).len(), index, &output).await) };
 
@@ -104,6 +106,8 @@ fn too_many() -> Failure {
 /// Lists the entries of an archive, and starts to read the next files.
 struct Entries {
     client: Client,
+    /// True if the archive is read through a share link.
+    is_for_visitor: bool,
     selection: VecDeque<ListEntry>,
     /// The selected directory that is being listed.
     listing: Option<Listing>,
@@ -141,8 +145,7 @@ impl Entries {
                 && let Some(entry) = listing.next_entry().await?
             {
                 // The target of a symbolic link can name what a share link does not give.
-                let is_visitor = ShareId::of_session(&self.client.identity().name).is_some();
-                if is_visitor && !is_offered(&entry) {
+                if self.is_for_visitor && !is_offered(&entry) {
                     continue;
                 }
                 return Ok(Some(entry));
@@ -218,6 +221,9 @@ async fn write(
 ) -> Result<(), Failure> {
     let mut archive = ZipArchiveWriter::new(output);
     while let Some((entry, reader)) = entries.next().await? {
+        if entries.is_for_visitor && is_unfinished(&entry) {
+            return Err(Failure::unavailable("a file is still being written"));
+        }
         let path = &entry.text()[prefix_bytes..];
         index.add(path)?;
         add(&mut archive, &entry, path, reader, output).await.map_err(|failure| Failure {

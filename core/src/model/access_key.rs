@@ -3,6 +3,7 @@
 use super::KeySecret;
 use super::{KeyScope, SessionToken};
 use crate::limit::{ACCESS_KEY_ID_BYTES, ACCESS_SECRET_BYTES};
+use crate::types::name::NameBytes;
 use crate::types::time::{FileTime, WallTime};
 use data_encoding::HEXLOWER;
 use derive_more::Display;
@@ -85,6 +86,13 @@ impl AccessKeyId {
     #[must_use]
     pub fn device_label(&self) -> Option<&str> {
         Some(self.0.strip_prefix(DEVICE_PREFIX)?.split_once('.')?.1)
+    }
+
+    /// Returns the name of the key's device, if any. Its label has `_` and hex for other characters
+    /// than letters and digits.
+    #[must_use]
+    pub fn device_name(&self) -> Option<NameBytes> {
+        Some(NameBytes::from_escaped(&self.device_label()?.replace('_', "\\x")))
     }
 
     fn with_prefix(prefix: &str, random: u128) -> AccessKeyId {

@@ -33,4 +33,6 @@ fn a_user_connects_a_drive_and_revokes_its_password() {
     browser.follow("Revoke");
     browser.see("No device has a drive");
     assert_eq!(drive.get("a").status, 401);
+    let events = console.cluster.run(&["events"]).succeeds().stdout;
+    assert_eq!(events.matches("ann's drive on Ann's <b>Мак_1").count(), 2, "{events}");
 }

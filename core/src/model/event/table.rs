@@ -359,7 +359,10 @@ events! {
         is_imported: bool [rename = "imported"],
     } => {
         let action = if *is_imported { "imported" } else { "created" };
-        format!("{by} {action} the access key {id} for {user}")
+        match id.device_name() {
+            Some(device) => format!("{by} {action} a password for {user}'s drive on {device}"),
+            None => format!("{by} {action} the access key {id} for {user}"),
+        }
     };
 
     /// An access key was revoked.
@@ -370,7 +373,10 @@ events! {
         id: AccessKeyId [rename = "access_key_id"],
         /// The user whose rights the key had.
         user: String,
-    } => format!("{by} revoked {user}'s access key {id}");
+    } => match id.device_name() {
+        Some(device) => format!("{by} revoked the password of {user}'s drive on {device}"),
+        None => format!("{by} revoked {user}'s access key {id}"),
+    };
 
     /// An administrator exported the master secret of all access keys.
     KeySecretExported(access) {

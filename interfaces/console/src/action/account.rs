@@ -1,7 +1,7 @@
 //! Makes the viewer's own credentials: access keys and invitations.
 
 use super::grant::RIGHTS;
-use super::{ActionResult, Call, device, done};
+use super::{ActionResult, Call, done};
 use crate::form::{Consent, Form, Outcome};
 use crate::page::command::{command, copyable};
 use crate::page::element::facts;
@@ -59,7 +59,7 @@ pub async fn create_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
 
 pub async fn revoke_key(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     let id: AccessKeyId = call.inputs.text("name").parse().map_err(Failure::usage)?;
-    let (subject, effect) = match device::name_in(&id) {
+    let (subject, effect) = match id.device_name() {
         Some(name) => (format!("the password of {name}"), "The device loses its drive at once."),
         None if id.is_link() => ("the link".to_owned(), "The link stops working at once."),
         None => (

@@ -10,17 +10,12 @@ use dfs_client::ShellCommand;
 use dfs_client::failure::Failure;
 use dfs_core::wire::metadata::{AccessKeyId, AccessKeyInfo};
 use maud::{Html, html};
-use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
-
-/// Returns a device's name. Its key's id has it percent-encoded, with `_` for `%`.
-pub(super) fn name_in(id: &AccessKeyId) -> Option<String> {
-    Some(percent_decode_str(&id.device_label()?.replace('_', "%")).decode_utf8_lossy().into_owned())
-}
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
 /// Renders the devices among a user's access keys.
 pub fn list(keys: &[AccessKeyInfo]) -> Html {
     let rows = html! {
-        @for (key, device) in keys.iter().filter_map(|key| Some((key, name_in(&key.id)?))) {
+        @for (key, device) in keys.iter().filter_map(|key| Some((key, key.id.device_name()?))) {
             tr {
                 th.wide scope="row" { (name(&device)) }
                 td.number.minor.soft { (time(key.created)) }

@@ -26,6 +26,7 @@ use dfs_tests::provider::IdentityProvider;
 use dfs_tests::s3::{Request, Response};
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 use tempfile::TempDir;
 
 /// A GIF picture that is one pixel wide.
@@ -34,7 +35,7 @@ const PICTURE: &[u8] =
 
 /// A local cluster with its console.
 struct Console {
-    cluster: Cluster,
+    cluster: Arc<Cluster>,
     /// The console's host and port.
     address: String,
     /// The password of the administrator `dev`.
@@ -71,6 +72,7 @@ impl Console {
         let line = output.lines().find(|line| line.contains("in a browser")).unwrap();
         let address = line.split_once("http://").unwrap().1.split([' ', ',', ';']).next().unwrap();
 
+        let cluster = Arc::new(cluster);
         Console { address: address.to_owned(), password, scratch: cluster.scratch(), cluster }
     }
 

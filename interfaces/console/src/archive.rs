@@ -7,7 +7,7 @@ use crate::listing::{common_parent, name_of, prefix};
 use crate::server::Site;
 use crate::session::Connection;
 use crate::transfer::{self, PARALLEL_CHUNKS, PIECE_BYTES, SILENCE_MAX, TRANSFER_MIB};
-use crate::visit::{is_offered, is_unfinished};
+use crate::visit::is_offered;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -221,9 +221,6 @@ async fn write(
 ) -> Result<(), Failure> {
     let mut archive = ZipArchiveWriter::new(output);
     while let Some((entry, reader)) = entries.next().await? {
-        if entries.is_for_visitor && is_unfinished(&entry) {
-            return Err(Failure::unavailable("a file is still being written"));
-        }
         let path = &entry.text()[prefix_bytes..];
         index.add(path)?;
         add(&mut archive, &entry, path, reader, output).await.map_err(|failure| Failure {

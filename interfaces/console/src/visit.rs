@@ -219,14 +219,14 @@ impl Visit<'_> {
         };
 
         let turn = connection.share.pages.acquire().await;
-        let entry = client.tree().find(name.clone()).await?.filter(is_offered);
+        let entry = client.tree().find(name.clone()).await?;
         if entry.as_ref().is_some_and(is_unfinished) {
             return Err(Denial(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "This file is still being written",
             ));
         }
-        let content = match (page, entry.ok_or(Denial::MISSING)?) {
+        let content = match (page, entry.filter(is_offered).ok_or(Denial::MISSING)?) {
             ("", ListEntry::File(file)) => {
                 page::file(link, &name, &file, listing::preview(client, &file).await.as_ref())
             }
@@ -280,12 +280,12 @@ async fn list(
     Ok(pager.finish())
 }
 
-/// Returns false for symbolic links and other special files.
+/// Returns false for symbolic links and other special files, and for unfinished ones.
 pub fn is_offered(entry: &ListEntry) -> bool {
-    entry.attributes().file_type == FileType::Regular
+    entry.attributes().file_type == FileType::Regular && !is_unfinished(entry)
 }
 
 /// Returns true for a file that a mount has only partly written. A visitor could not tell.
-pub fn is_unfinished(entry: &ListEntry) -> bool {
+fn is_unfinished(entry: &ListEntry) -> bool {
     matches!(entry, ListEntry::File(file) if *file.is_unfinished)
 }

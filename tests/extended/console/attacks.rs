@@ -4,7 +4,6 @@ use super::{Browser, Console, Session};
 use dfs_tests::cluster::wait_until;
 use dfs_tests::s3::{Connection, Request, S3};
 use serde_json::json;
-use std::sync::Arc;
 
 const SCRIPT: &str = "<script>localStorage.attacked = 1</script>";
 
@@ -53,7 +52,7 @@ fn sound() -> Vec<u8> {
 fn a_page_from_the_gateway_runs_its_script_but_sets_no_cookie() {
     let Some(mut browser) = Browser::start() else { return };
     let console = Console::start();
-    let s3 = S3::of(Arc::new(console.cluster));
+    let s3 = S3::of(console.cluster);
     let bucket = s3.bucket("site");
     s3.cluster.run(&["grant", &bucket, "--group", "anonymous", "--allow", "read"]).succeeds();
     let gateway = s3.cluster.address("gateway-1");

@@ -2,9 +2,11 @@
 
 use super::files::decoded;
 use super::{Browser, Console, PICTURE, Session};
-use dfs_tests::cluster::{CommandResult, build, bytes};
+use dfs_tests::cluster::{CommandResult, build, bytes, wait_until};
+use dfs_tests::mount::Mounted;
 use dfs_tests::s3::{Connection, Request, Response, key_in};
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -88,6 +90,23 @@ impl Link {
 
 fn post(session: &Session, page: &str, body: &str) -> Response {
     session.change("POST", page).body(body).send()
+}
+
+#[test]
+fn a_link_gives_no_file_that_a_mount_is_still_writing() {
+    let office = Office::on(Console::start());
+    let file = office.link(&office.ann, "share?name=home/ann/plan.txt", "");
+    let folder = office.link(&office.ann, "share?name=home/ann", "");
+    let mounted = Mounted::start(office.console.cluster.clone(), "home/ann".to_owned(), &[]);
+
+    let mut writer = std::fs::File::create(mounted.path("plan.txt")).unwrap();
+    wait_until("the file is emptied", || file.get("download").text() != TEXT);
+    file.assert_ended(503, "still being written");
+    assert!(!folder.get("download").succeeds().text().contains("plan.txt"));
+
+    writer.write_all(b"whole").unwrap();
+    drop(writer);
+    wait_until("the file is finished", || file.get("download").text() == "whole");
 }
 
 #[test]

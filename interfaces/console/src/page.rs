@@ -126,7 +126,7 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> H
         }
         Route::AtRisk => {
             let content = html! { (files::heading(context, route, None)) (context.outage_notice()) (files::at_risk(context)) };
-            (files::title(route), Route::ROOT, content)
+            (files::title(route, lookup), Route::ROOT, content)
         }
         Route::Usage { name } => {
             let content =
@@ -143,7 +143,7 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> H
         | Route::SnapshotRoots
         | Route::Snapshots { .. } => {
             let content = html! { (files::heading(context, route, lookup)) (page_data(context, route, lookup)) };
-            (files::title(route), Route::ROOT, content)
+            (files::title(route, lookup), Route::ROOT, content)
         }
         Route::Buckets => plain("Buckets", Route::Buckets),
         Route::Bucket(name) => plain(name.as_str(), Route::Buckets),

@@ -312,12 +312,13 @@ fn the_activity_page_shows_each_change_once_and_only_to_those_who_may_list() {
     assert_eq!(post(dev, "add-watch?name=pay", "").status, 303);
 
     assert_eq!(dev.change("PUT", "upload?name=pay&path=scan").body("scan").send().status, 204);
+    assert!(dev.get("trash?name=pay/scan").text().contains("Versions of scan"));
     assert_eq!(post(dev, "rename?name=pay/scan", "to=bill").status, 303);
     assert_eq!(post(dev, "delete?name=pay/bill", "").status, 303);
 
     let page = dev.get("activity?name=pay").text();
     let changes = page.split("<small>").skip(1).filter_map(|text| text.split(' ').next());
-    assert_eq!(Vec::from_iter(changes), ["deleted", "renamed", "created"], "{page}");
+    assert_eq!(Vec::from_iter(changes), ["deleted", "renamed", "saved"], "{page}");
     assert!(dev.get("trash?name=pay").text().contains(" ago by <bdi>dev"));
     assert!(!bob.get("activity?name=pay").text().contains("bill"));
 

@@ -9,13 +9,21 @@ use crate::route::Route;
 use dfs_client::report::change_text;
 use dfs_client::{Client, ClientError, ErrorKind, FileName, NameBytes, Right, WallTime};
 use dfs_core::types::unit::ByteCount;
-use dfs_core::wire::metadata::{FeedEvent, FeedItem, FeedStart};
+use dfs_core::wire::metadata::{FeedEvent, FeedItem, FeedStart, FileEvent};
 use maud::{Html, html};
 
 /// The periods that the viewer can choose, in minutes.
 const PERIODS: [(&str, u64); 4] = [("5 minutes", 5), ("Hour", 60), ("Day", 1440), ("Week", 10_080)];
 /// Maximum number of the feed's pages that one request reads.
 const PAGES_MAX: usize = 32;
+
+/// Says what has happened. The feed does not tell a new file from one that replaces another.
+fn verb(event: &FileEvent) -> &'static str {
+    match (change_text(event), &event.item) {
+        ("created", Some(FeedItem::File(_))) => "saved",
+        (text, _) => text,
+    }
+}
 
 /// Fetches and renders the changes of the last `minutes`, newest first.
 pub async fn page(
@@ -62,7 +70,7 @@ pub async fn page(
                 @if let FeedEvent::File(event) = &entry.event {
                     td.wide {
                         (relative(&event.path)) br;
-                        small { (change_text(event)) @if let Some(from) = &event.from { " from " (relative(from)) } " by " (name(&event.by)) }
+                        small { (verb(event)) @if let Some(from) = &event.from { " from " (relative(from)) } " by " (name(&event.by)) }
                     }
                     td.number.optional { @if let Some(FeedItem::File(file)) = event.item { (ByteCount(file.size)) } }
                 } @else if let FeedEvent::Gap(reason) = entry.event {

@@ -25,12 +25,18 @@ pub fn subject(route: &Route) -> Option<&FileName> {
     route.place().flatten()
 }
 
-pub fn title(route: &Route) -> String {
+/// Returns true for the trash of one file, which holds its earlier versions.
+fn is_trash_of_file(lookup: Option<&Lookup>) -> bool {
+    matches!(lookup, Some(Lookup { subject: Ok(PageData::Trash(list)), .. }) if list.is_of_file)
+}
+
+pub fn title(route: &Route, lookup: Option<&Lookup>) -> String {
     let base = subject(route).map(|name| NameBytes::from(name.base()).to_string());
     let of = |list: &str| base.as_ref().map_or(list.to_owned(), |base| format!("{list} of {base}"));
     match route {
         Route::AtRisk => "Files at risk".to_owned(),
         Route::Search { .. } => format!("Search in {}", base.as_deref().unwrap_or("all files")),
+        Route::Trash { .. } if is_trash_of_file(lookup) => of("Versions"),
         Route::Trash { .. } => of("Trash"),
         Route::Activity { .. } => of("Activity"),
         Route::SnapshotRoots | Route::Snapshots { .. } => of("Snapshots"),
@@ -71,7 +77,7 @@ pub fn heading(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> 
         directory.map_or(Route::SnapshotRoots, |name| Route::Snapshots { name: Some(name) });
     let current_list = match route {
         Route::AtRisk => Route::AtRisk,
-        Route::Trash { .. } => trash.clone(),
+        Route::Trash { .. } if !is_file => trash.clone(),
         Route::Activity { .. } => activity.clone(),
         Route::Settings { .. } => settings.clone(),
         Route::SnapshotRoots | Route::Snapshots { .. } => snapshots.clone(),
@@ -117,7 +123,7 @@ pub fn heading(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> 
                         }
                     }
                 }
-                h1 { (name(title(route))) }
+                h1 { (name(title(route, lookup))) }
             }
             nav.switch aria-label="File lists" {
                 @for (text, link) in lists.into_iter().filter(|(_, link)| is_shown(link)) {

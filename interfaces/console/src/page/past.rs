@@ -81,6 +81,7 @@ pub fn trash(context: Context<'_>, route: &Route, page: &PastList<DeletedFile>) 
         (list::card(html! {
             @if !page.rows.items.is_empty() { (list.table(&columns, actions, rows)) }
             @else if !view.filter.is_empty() { (empty("No match", "No name here contains that text.")) }
+            @else if page.is_of_file { (empty("No earlier versions", "Replaced contents stay here for a while.")) }
             @else { (empty("Nothing to restore", "Deleted and replaced files stay here for a while.")) }
             (list.footer(None))
         }))

@@ -150,7 +150,7 @@ pub async fn remove_watch(call: Call<'_>, form: &mut Form<'_>) -> ActionResult {
     form.begin(format_args!("Stop recording the changes in /{path}?"), Route::activity(directory));
     form.explain(format_args!("This removes the watch of {user}. Unless somebody else has one here, all recorded changes are deleted."));
     let command = ShellCommand::dfs("watches remove").path(&path).option("--user", user);
-    if form.submit_removal("Remove", command)? == Consent::Missing {
+    if form.submit_removal("Stop recording", command)? == Consent::Missing {
         return Ok(Outcome::ShowForm);
     }
 

@@ -121,7 +121,10 @@ pub async fn limits(
                 @if let Some(percent) = space.percent { "; " (percent) " % taken" }
             },
         ),
-        ("Buckets", html! { "at most " (user.buckets_max) }),
+        (
+            "Buckets",
+            html! { @if user.buckets_max == 0 { "may not create any" } @else { "at most " (user.buckets_max) } },
+        ),
     ])
 }
 

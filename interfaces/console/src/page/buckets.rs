@@ -55,6 +55,7 @@ pub async fn list(client: &Client, viewer: &Viewer) -> Result<Html, ClientError>
     let allowed = viewer.user.as_ref().map_or(0, |user| user.buckets_max);
     Ok(html! {
         @if viewer.is_admin || owned < allowed as usize { div.toolbar { (main_button(Action::NewBucket, "New bucket")) } }
+        @else if allowed == 0 { p.soft { "You may not create buckets. An administrator can allow that." } }
         @else { p.soft { "You may own " (counted(allowed.into(), "bucket", "buckets")) ". An administrator can raise that limit." } }
         div.card {
             @if buckets.is_empty() { (empty("No buckets yet", "S3 clients need a bucket.")) }

@@ -54,8 +54,8 @@ pub fn page(context: Context<'_>, view: &FileView) -> Html {
             @else if place.snapshot.is_none() && may(Right::ListHistory) { (button(Route::trash(path.clone()), "Versions")) }
             @if may(Right::Write) { (button(Action::Delete.on(path), "Delete")) }
         }
-        (shared)
         (preview(shown.as_ref(), &download, file.size))
+        (shared)
         @if let Some(map) = map {
             (chunks(context, map))
             @if let Some(worst) = &map.worst { (explanation(context, worst)) }
@@ -85,7 +85,7 @@ fn details(file: &FileInfo) -> Html {
         ("Type", html! { (type_text(file.attributes.file_type)) }),
         (
             "Size",
-            html! { (ByteCount(file.size)) " " small { (counted(file.size, "byte", "bytes")) } },
+            html! { (ByteCount(file.size)) @if file.size >= 1024 { " " small { (counted(file.size, "byte", "bytes")) } } },
         ),
         ("Copies", html! { (file.replication) }),
         ("Modified", html! { (time(file.attributes.modified)) " UTC" }),

@@ -44,7 +44,7 @@ pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Html {
 
     let headings = [("Name", ""), ("Schedule", "optional"), ("Only in snapshots", "number")];
     let body = html! {
-        (table("Directories with snapshots", &headings, rows))
+        (table("Folders with snapshots", &headings, rows))
         @if roots.len() > ROOTS_MAX {
             p { "To list all " (roots.len()) ": " (command(&ShellCommand::dfs("snapshot list"))) }
         }
@@ -52,7 +52,7 @@ pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Html {
     let total =
         context.observation.report.as_ref().map(|report| ByteCount(report.summary.snapshot_bytes));
     card(
-        "Directories with snapshots",
+        "Folders with snapshots",
         html! { @if let Some(total) = total { "Snapshots keep " (total) } },
         body,
     )

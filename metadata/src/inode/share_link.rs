@@ -128,24 +128,29 @@ pub fn attach(
     for (id, mut record) in links {
         let old = record.entry.replace(entry.clone()).filter(|old| old != entry);
         if let Some(old) = old {
-            record.vacated = is_backup_name(&entry.1).then_some((old, tx.counters.time));
+            record.vacated = is_backup_of(entry, &old).then_some((old, tx.counters.time));
         }
         store(tx, id, Some(&record))?;
     }
     Ok(())
 }
 
-/// Returns true if programs give such a name to a file while they save it.
+/// Returns true if programs give the name `backup` to the file `original` while they save it.
 ///
 /// Examples are `a~` (Vim, Emacs), `~WRL0001.tmp` (Word), `5F3A91C0` (Excel) and `a.sb-1f-x`
-/// (macOS). The name of a directory never matches.
-pub fn is_backup_name(name: &[u8]) -> bool {
-    const SUFFIXES: [&[u8]; 5] = [b"~", b".tmp", b".bak", b".orig", b"___jb_old___"];
+/// (macOS). Names that people choose too count only in the same directory, and a date never does.
+/// The name of a directory never matches.
+pub fn is_backup_of(backup: &EntryKey, original: &EntryKey) -> bool {
+    let name = backup.1.to_ascii_lowercase();
+    let ends_with = |suffixes: &[&str]| suffixes.iter().any(|end| name.ends_with(end.as_bytes()));
 
-    let name = name.to_ascii_lowercase();
-    let is_backup = matches!(name[..], [b'~', ..] | [b'.', b'~', ..])
-        || SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
-        || name.windows(4).any(|part| part == b".sb-")
-        || (name.len() == 8 && name.iter().all(u8::is_ascii_hexdigit));
-    is_backup && !name.ends_with(b"/")
+    let is_of_editor = matches!(name[..], [b'~', ..] | [b'.', b'~', ..])
+        || ends_with(&["~", "___jb_old___"])
+        || name.windows(4).any(|part| part == b".sb-");
+    let is_date = name.iter().all(u8::is_ascii_digit)
+        && matches!(name[..], [b'2', b'0', ..] | [.., b'2', b'0', _, _]);
+    let is_random = name.len() == 8 && name.iter().all(u8::is_ascii_hexdigit) && !is_date;
+    let is_common = is_random || ends_with(&[".tmp", ".bak", ".orig"]);
+
+    (is_of_editor || (is_common && backup.0 == original.0)) && !name.ends_with(b"/")
 }

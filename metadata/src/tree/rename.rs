@@ -98,7 +98,8 @@ pub fn exchange(
 
         // An exchange of a file with a temporary one saves it, so its share links keep their name.
         let is_save = first.kind() == second.kind()
-            && names.iter().any(|(_, name)| share_link::is_backup_name(name));
+            && (share_link::is_backup_of(&names[0], &names[1])
+                || share_link::is_backup_of(&names[1], &names[0]));
         let moved = [entries::key(&second_link, first), entries::key(&first_link, second)];
         let new_names = if is_save { names } else { moved };
         share_link::attach(tx, of_first, &new_names[0])?;

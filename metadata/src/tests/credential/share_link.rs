@@ -104,6 +104,19 @@ fn a_file_that_comes_long_after_a_backup_does_not_get_its_link() {
 }
 
 #[test]
+fn a_link_stays_with_a_file_that_a_person_has_archived() {
+    for archived in ["old/pay.bak", "old/5F3A91C0", "20270110", "10012027"] {
+        let (mut machine, _) = with_homes();
+        let id = share_link(&mut machine, PAY);
+
+        let archived = format!("home/alice/{archived}");
+        move_over(&mut machine, PAY, &archived);
+        machine.upload(PAY, 1);
+        assert_eq!(served(&machine, id).unwrap(), archived);
+    }
+}
+
+#[test]
 fn a_deletion_ends_a_link_for_good() {
     let (mut machine, file) = with_homes();
     let id = share_link(&mut machine, PAY);

@@ -12,7 +12,7 @@ use crate::table::{StateError, StateReader};
 use crate::tree::versioning;
 use dfs_core::model::ChangeKind::{AttributesChanged, Created, Deleted, Renamed, VersionDeleted};
 use dfs_core::model::{
-    ChangeCause, ChangeKind, Commit, CommitMode, CommitTarget, FeedItem, ObjectVersion,
+    ChangeCause, ChangeKind, Commit, CommitMode, CommitTarget, FeedItem, FileType, ObjectVersion,
 };
 use dfs_core::types::id::InodeId;
 use dfs_core::types::name::NameBytes;
@@ -33,6 +33,10 @@ impl ChangedName {
 
     fn is_directory(&self) -> bool {
         self.record.directory().is_some()
+    }
+
+    fn is_regular(&self) -> bool {
+        !self.is_directory() && self.record.attributes.file_type == FileType::Regular
     }
 
     fn change(&self, kind: ChangeKind, cause: ChangeCause) -> PathChange {
@@ -79,13 +83,15 @@ impl ChangedNames {
         Ok(names)
     }
 
-    /// Returns true if the command has given this path to a file or directory.
-    fn has_filled(&self, path: &NameBytes) -> bool {
+    /// Returns the file or directory to which the command has given this path.
+    fn at(&self, path: &NameBytes) -> Option<&ChangedName> {
         let moved = self.moved.iter().map(|(_, name)| name);
-        self.added.iter().chain(moved).any(|name| name.place.path == *path)
+        self.added.iter().chain(moved).find(|name| name.place.path == *path)
     }
 
-    /// Returns the deletions of files and versions. A replacement implies its own.
+    /// Returns the deletions of files and versions.
+    ///
+    /// A replacement implies its own, unless notifications cover the old file but not the new one.
     fn file_deletions(
         &self,
         tx: &Transaction<'_>,
@@ -93,7 +99,7 @@ impl ChangedNames {
     ) -> Result<Vec<PathChange>, StateError> {
         let mut changes = Vec::new();
         for name in self.removed.iter().rev().filter(|name| !name.is_directory()) {
-            if !self.has_filled(&name.place.path) {
+            if self.at(&name.place.path).is_none_or(|new| name.is_regular() && !new.is_regular()) {
                 changes.push(name.change(Deleted, cause));
             } else if versioning::has_id(&name.record)
                 && !matches!(inodes::referred(&tx.state, name.id)?.place, InodePlace::Kept(_))
@@ -123,7 +129,7 @@ impl ChangedNames {
                 // The event about the name covers these.
                 KeptItem::File(id)
                     if kind == Deleted || self.added.iter().any(|name| name.id == id) => {}
-                KeptItem::Marker { .. } if kind == VersionDeleted && self.has_filled(&path) => {}
+                KeptItem::Marker { .. } if kind == VersionDeleted && self.at(&path).is_some() => {}
                 KeptItem::Marker { .. }
                     if kind == Deleted
                         && let Some(change) = changes.iter_mut().find(is_deletion) =>
@@ -200,7 +206,7 @@ pub fn record(tx: &mut Transaction<'_>, cause: ChangeCause) -> Result<(), StateE
     }
 
     for name in &names.removed {
-        if name.is_directory() && !names.has_filled(&name.place.path) {
+        if name.is_directory() && names.at(&name.place.path).is_none() {
             name.change(Deleted, removal_cause).publish(tx, &by)?;
         }
     }

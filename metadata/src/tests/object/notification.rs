@@ -210,6 +210,25 @@ fn exchanged_names_both_end_as_created() {
 }
 
 #[test]
+fn a_file_that_a_special_file_replaces_is_removed() {
+    let mut machine = with_notification();
+    machine.upload("in/a", 1);
+    machine.upload("in/b", 1);
+    deliver(&mut machine).unwrap();
+
+    for text in ["in/a", "pipe"] {
+        let pipe = FileAttributes { file_type: FileType::Fifo, ..START.into() };
+        let target = CommitTarget::Path(path(text), pipe.into());
+        machine.send(Commit::whole(target, Expect::Any, 0)).unwrap();
+    }
+    machine.once(MoveName { replaces: true, ..move_of("pipe", "in/b") }).unwrap();
+    assert_eq!(
+        deliver(&mut machine).unwrap(),
+        ["all ObjectRemoved:Delete in/a", "all ObjectRemoved:Delete in/b"]
+    );
+}
+
+#[test]
 fn the_events_of_several_owners_are_in_one_order_and_wait_for_lost_rights() {
     let mut machine = with_notification();
     notify(&mut machine, "in", rule("all", "ObjectCreated")).unwrap();

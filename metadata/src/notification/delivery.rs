@@ -239,7 +239,10 @@ impl PageBuilder<'_> {
         name: &[u8],
         file: Option<FeedFile>,
     ) -> Result<(), StateError> {
-        for (event, path) in events_of(change, file).into_iter().flatten() {
+        // S3 serves what a dead writer has left of a finished object.
+        let is_done = change.kind != ChangeKind::Interrupted
+            || bucket_owner(self.view, &change.path)?.is_some();
+        for (event, path) in events_of(change, file).into_iter().flatten().filter(|_| is_done) {
             let path = NameBytes::concat(&[path, name]);
             let below = path.strip_prefix(&self.directory[..]).filter(|below| !below.is_empty());
             let selects =
@@ -263,7 +266,7 @@ impl PageBuilder<'_> {
                 position: entry.next.position,
                 at: entry.at,
                 user: change.by.user.clone(),
-                bucket_owner: bucket_owner(self.view, &path)?,
+                bucket_owner: bucket_owner(self.view, &path)?.unwrap_or_default(),
                 path,
                 notifications,
             });
@@ -289,21 +292,22 @@ fn events_of(change: &FileEvent, file: Option<FeedFile>) -> [Option<(ObjectEvent
 
     let (removed, created) = match change.kind {
         _ if file.is_some_and(|file| !file.is_regular) => (None, None),
-        ChangeKind::Created | ChangeKind::Modified => (None, Some(&change.path)),
+        ChangeKind::Created | ChangeKind::Modified | ChangeKind::Interrupted => {
+            (None, Some(&change.path))
+        }
         ChangeKind::Renamed => (change.from.as_ref(), Some(&change.path)),
         ChangeKind::Deleted | ChangeKind::VersionDeleted => (Some(&change.path), None),
-        ChangeKind::Writing | ChangeKind::Interrupted | ChangeKind::AttributesChanged => {
-            (None, None)
-        }
+        ChangeKind::Writing | ChangeKind::AttributesChanged => (None, None),
     };
     // Another row announces the file when it is finished.
     let created = created.filter(|_| !file.is_some_and(|file| file.is_unfinished));
     [removed.map(|path| (removal, path)), created.map(|path| (creation, path))]
 }
 
-fn bucket_owner(view: &dyn StateReader, path: &[u8]) -> Result<String, StateError> {
+/// Returns `None` outside of buckets.
+fn bucket_owner(view: &dyn StateReader, path: &[u8]) -> Result<Option<String>, StateError> {
     let name = path.split(|byte| *byte == b'/').next().unwrap_or_default();
     let key = (String::new(), String::from_utf8_lossy(name).into_owned());
-    let Some(bucket) = OWNED_BUCKETS.get(view, key)? else { return Ok(String::new()) };
-    Ok(BUCKETS.referred(view, bucket)?.owner)
+    let Some(bucket) = OWNED_BUCKETS.get(view, key)? else { return Ok(None) };
+    Ok(Some(BUCKETS.referred(view, bucket)?.owner))
 }

@@ -143,7 +143,7 @@ fn move_name(machine: &mut Machine, from: &str, to: &str) {
 }
 
 /// Sends a commit as a shared mount does, for a program with the uid 1000.
-fn send_for(machine: &mut Machine, writer: WriterState, commit: CheckedCommit) -> FileInfo {
+pub fn send_for(machine: &mut Machine, writer: WriterState, commit: CheckedCommit) -> FileInfo {
     let commit = machine.stage(commit);
     let program = Some(Program { uid: Some(1000), writer });
     let key = RequestKey { program, ..machine.key(1 << 125 | machine.log.len() as u128) };

@@ -3,6 +3,7 @@
 use super::*;
 use crate::record::DeliveryCursor;
 use crate::state::{DELIVERIES, NOTIFICATIONS};
+use crate::tests::feed::send_for;
 use crate::{Delivered, RecordDelivery, delivery_cursors, next_delivery, open_targets};
 use dfs_core::limit::{DELIVERY_PAGE_MAX, USER_NOTIFYING_DIRECTORIES_MAX};
 use dfs_core::types::name::NameBytes;
@@ -226,6 +227,24 @@ fn a_file_that_a_special_file_replaces_is_removed() {
         deliver(&mut machine).unwrap(),
         ["all ObjectRemoved:Delete in/a", "all ObjectRemoved:Delete in/b"]
     );
+}
+
+#[test]
+fn what_a_killed_writer_leaves_is_announced_only_if_s3_serves_it() {
+    let mut machine = Bucket::new().machine;
+    machine.signer = None;
+    add_target(&mut machine, &[], 1);
+    machine.upload("pics/log", 1);
+    machine.upload("plain/log", 1);
+    let everywhere =
+        ChangeNotifications { directory: None, removed: None, added: vec![everything()] };
+    machine.once(everywhere).unwrap();
+
+    let unfinished = Commit { is_unfinished: true, ..new_file("pics/new", Expect::Absent, 10) };
+    for commit in [append("pics/log", 10), append("plain/log", 10), unfinished] {
+        send_for(&mut machine, WriterState::Interrupted, commit);
+    }
+    assert_eq!(deliver(&mut machine).unwrap(), ["all ObjectCreated:Put pics/log"]);
 }
 
 #[test]

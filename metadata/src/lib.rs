@@ -86,7 +86,7 @@ pub use blob::freed::{freed_blobs, listed_disk_bytes};
 pub use blob::group_index::{scan_groups, unindexed_groups};
 pub use blob::proof::{check_reports, confirmed_copies, confirmed_receipts, unrecorded_chunks};
 pub use blob::report::RecordCopies;
-pub use bucket::catalog::{find_bucket, list_buckets, show_bucket};
+pub use bucket::catalog::{find_bucket, list_buckets, removal_awaits_events, show_bucket};
 pub use bucket::lifecycle::{ExpireObjects, LifecyclePass};
 pub use bucket::mode::{OpenBuckets, open_buckets};
 pub use cluster::event::RecordEvents;

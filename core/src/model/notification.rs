@@ -291,6 +291,12 @@ pub enum NotificationRefusal {
          can receive those of {TARGET_DIRECTORIES_MAX}"
     )]
     TooManyDirectories,
+    /// Removing the bucket would drop events.
+    #[error(
+        "a target has not accepted the bucket's last events yet; wait for that, or remove the \
+         bucket's notifications first"
+    )]
+    Undelivered,
 }
 
 #[cfg(test)]

@@ -23,8 +23,8 @@ use dfs_core::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
     BucketAcl, BucketChange, BucketInfo, BucketName, BucketRefusal, ChangeBucket, CreateBucket,
-    DROP_SLASHES_ATTRIBUTE, Locking, MakeDirectory, MultipartId, Principal, Privilege,
-    RemoveBucket, RemoveDirectory, Right, Rights, SetBucketOwner, Versioning,
+    DROP_SLASHES_ATTRIBUTE, Locking, MakeDirectory, MultipartId, NotificationRefusal, Principal,
+    Privilege, RemoveBucket, RemoveDirectory, Right, Rights, SetBucketOwner, Versioning,
 };
 use dfs_core::types::id::{CommitNumber, InodeId};
 use dfs_core::types::name::NameBytes;
@@ -176,6 +176,16 @@ fn unregister(tx: &mut Transaction<'_>, bucket: &BucketInfo) -> Result<(), State
     account::update(tx, &bucket.owner)
 }
 
+/// Returns true if the caller could not remove a bucket before its events are delivered.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn removal_awaits_events(access: &Access<'_>, id: InodeId) -> Result<bool, MetadataError> {
+    let Some(bucket) = BUCKETS.get(access.view, id)? else { return Ok(false) };
+    let is_waiting = rule::has_undelivered(access.view, &bucket.name.directory().prefix())?;
+    Ok(is_waiting && may_manage_bucket(access, id).is_ok())
+}
+
 /// Removes a bucket. Also removes its directory, unless the request keeps the files.
 pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), MetadataError> {
     let id = request.bucket;
@@ -204,6 +214,11 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
         return Err(BucketRefusal::NotEmpty.into());
     }
 
+    let key = bucket.name.directory().prefix();
+    if !is_round && rule::has_undelivered(&tx.state, &key)? {
+        return Err(Refusal::from(NotificationRefusal::Undelivered).into());
+    }
+
     // Abort the open multipart uploads, and turn the bucket into a plain directory.
     for (row, record) in uploads {
         multipart::end(tx, row, &record)?;
@@ -216,7 +231,7 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     tx.counters.versioned_buckets -= u64::from(bucket.versioning != Versioning::Off);
     public_access::set_block(tx, &mut bucket, None);
     tx.delete(BUCKET_SETTINGS, id);
-    rule::edit(tx, &bucket.name.directory().prefix(), |notifications| notifications.0.clear())?;
+    rule::edit(tx, &key, |notifications| notifications.0.clear())?;
     if LOCK_LIMITS.contains(&tx.state, id)? {
         tx.delete(LOCK_LIMITS, id);
     }

@@ -4,11 +4,11 @@
 //! root's is empty.
 
 use crate::access::{Access, Permit};
-use crate::cluster::allotment;
+use crate::cluster::{allotment, feed};
 use crate::feed::watch;
 use crate::record::{Caller, NotificationsRecord, Resource};
-use crate::state::{DELIVERIES, NOTIFICATIONS, TARGETS, Transaction};
-use crate::table::{KeyRange, MetadataError, StateReader};
+use crate::state::{DELIVERIES, FEEDS, NOTIFICATIONS, TARGETS, Transaction};
+use crate::table::{KeyRange, MetadataError, StateError, StateReader};
 use crate::tree::path;
 use dfs_core::limit::{NOTIFICATIONS_MAX, TARGET_DIRECTORIES_MAX, USER_NOTIFYING_DIRECTORIES_MAX};
 use dfs_core::model::refusal::Refusal;
@@ -129,6 +129,19 @@ pub fn edit(
         tx.put(NOTIFICATIONS, key.clone(), &new);
     }
     Ok(())
+}
+
+/// Returns true if a target's stored cursor is before a change in the directory, or before a gap.
+pub fn has_undelivered(view: &dyn StateReader, key: &NameBytes) -> Result<bool, StateError> {
+    for (rule, _) in NOTIFICATIONS.get(view, key.clone())?.unwrap_or_default().0 {
+        let next =
+            DELIVERIES.referred(view, (rule.target().to_owned(), key.clone()))?.feed.position;
+        let has_gap = next < FEEDS.referred(view, key.clone())?.first;
+        if has_gap || feed::rows_from(key, next).next(view)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Removes the notifications of a removed user, whose events would otherwise wait for ever.

@@ -287,7 +287,7 @@ impl NamespaceServer<'_> {
             Once<CreateBucket> => async move {
                 files.create_bucket(leader.narrow(request, level).await?, client).await
             },
-            Once<RemoveBucket> => raft.write_for(client, request),
+            Once<RemoveBucket> => notifications.remove_bucket(request, client),
             Once<SetBucketOwner> => raft.write_for(client, request),
             Once<ChangeBucket> => async move { raft.write_for(client, leader.narrow(request, level).await?).await },
             AcceptBucket => raft.write_for(client, request),

@@ -5,14 +5,17 @@ use crate::metadata::notifier::{Channel, Webhook};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{ClientSecret, NotificationRefusal};
 use dfs_core::wire::metadata::{
-    AddTarget, AddedTarget, ChangeNotifications, DeliveryFault, Once, TargetInfo, TestTarget,
+    AddTarget, AddedTarget, ChangeNotifications, DeliveryFault, Once, RemoveBucket, TargetInfo,
+    TestTarget,
 };
 use dfs_metadata::{self as meta, Caller, OpenTarget};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-/// A test fails after this time, before its client would repeat it.
-const TEST_WITHIN: Duration = Duration::from_secs(4);
+/// A request waits this long for a target, and so ends before its client would repeat it.
+const TARGET_WAIT_MAX: Duration = Duration::from_secs(4);
+/// How often the removal of a bucket looks whether its events are delivered.
+const DELIVERY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The handlers of requests about notifications.
 #[derive(Clone, Copy)]
@@ -56,7 +59,7 @@ impl NotificationServer<'_> {
     ) -> Result<Option<DeliveryFault>, Refusal> {
         self.leader.look_up(client, |access| Ok(access.require_admin()?)).await?;
         let webhook = Webhook::new(self.node, self.open(request.name).await?, Channel::Events);
-        let outcome = timeout(TEST_WITHIN, webhook.post_test()).await;
+        let outcome = timeout(TARGET_WAIT_MAX, webhook.post_test()).await;
         Ok(outcome.unwrap_or(Err(DeliveryFault::Silent)).err())
     }
 
@@ -69,6 +72,29 @@ impl NotificationServer<'_> {
             last_gap,
         };
         Ok(targets.into_iter().map(describe).collect())
+    }
+
+    /// Removes a bucket, after giving its targets time to accept the events of its emptying.
+    pub(super) async fn remove_bucket(
+        self,
+        request: Once<RemoveBucket>,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
+        let bucket = request.request.bucket;
+        let delivery = async {
+            while self
+                .leader
+                .read(client, move |access| meta::removal_awaits_events(access, bucket))
+                .await
+                .unwrap_or(false)
+            {
+                sleep(DELIVERY_CHECK_INTERVAL).await;
+            }
+        };
+
+        // The command checks again, and refuses if events are left.
+        let _ = timeout(TARGET_WAIT_MAX, delivery).await;
+        self.leader.raft.write_for(client, request).await
     }
 
     pub(super) async fn change(

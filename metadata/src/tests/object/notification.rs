@@ -131,6 +131,24 @@ fn a_user_needs_the_directory_and_the_target() {
 }
 
 #[test]
+fn a_bucket_stays_until_its_events_are_delivered() {
+    let mut bucket = Bucket::new();
+    add_target(&mut bucket.machine, &["alice"], 1);
+    notify(&mut bucket.machine, "pics", everything()).unwrap();
+    bucket.put("a", 1);
+    bucket.delete("a", None).unwrap();
+
+    let Bucket { mut machine, id } = bucket;
+    let remove = |machine: &mut Machine| {
+        let waits = query(crate::removal_awaits_events(&machine.access(), id)).unwrap();
+        (waits, machine.once(RemoveBucket { bucket: id, keeps_files: false }))
+    };
+    assert_eq!(remove(&mut machine), (true, Err(NotificationRefusal::Undelivered.into())));
+    assert_eq!(deliver(&mut machine).unwrap().len(), 2);
+    assert_eq!(remove(&mut machine), (false, Ok(())));
+}
+
+#[test]
 fn a_user_has_a_bounded_number_of_notifying_directories() {
     let mut machine = with_notification();
     for number in 0..=USER_NOTIFYING_DIRECTORIES_MAX {

@@ -85,6 +85,14 @@ assert hidden["s3"]["object"]["versionId"] == marker
 assert any(json.loads(body).get("Key") == "pics/copy" for body in hook.bodies())
 assert hook.connections <= 2 + 8
 
+# A bucket can be deleted as soon as it is empty, and its last events still arrive.
+s3.create_bucket(Bucket="brief")
+run("dfs-cli notify on brief other")
+s3.put_object(Bucket="brief", Key="last", Body=b"1")
+s3.delete_object(Bucket="brief", Key="last")
+s3.delete_bucket(Bucket="brief")
+assert other.events("last") == [PUT, DELETE]
+
 # A receiver that fails delays no other, is shown, and misses nothing when the leader dies meanwhile.
 run("dfs-cli notify on pics/in other --suffix .jpg")
 hook.status = 307

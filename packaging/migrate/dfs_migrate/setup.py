@@ -4,7 +4,15 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from .program import ALREADY_EXISTS, NOT_FOUND, Json, Program, in_parallel, path_of, remote
+from .program import (
+    ALREADY_EXISTS,
+    NOT_FOUND,
+    Json,
+    Program,
+    in_parallel,
+    path_of,
+    remote,
+)
 from .sides import PREFIX
 from .tree import differences_of
 

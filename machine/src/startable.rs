@@ -93,7 +93,7 @@ pub(crate) fn check_distinct(file: &MachineFile, addresses: &[SocketAddr]) -> Re
         let user = if addresses[..index].iter().any(|other| overlap(*other, *address)) {
             "the gateway already".to_owned()
         } else if let Some(node) = nodes.find(|node| node.port == address.port()) {
-            node.name.to_string()
+            format!("the metrics endpoint of {}", node.name)
         } else {
             continue;
         };

@@ -11,6 +11,7 @@ use crate::policy::{inherits, standard_text};
 use dfs_client::failure::Failure;
 use dfs_client::s3::Request;
 use dfs_client::{ClientError, FileName, MembershipChange, NameBytes, advice};
+use dfs_core::model::Privilege;
 use dfs_core::model::refusal::Refusal;
 use dfs_core::policy::{IdentityRights, identity_rights};
 use dfs_core::types::id::InodeId;

@@ -128,7 +128,7 @@ fn a_copy_of_a_file_without_an_owner_gives_no_permissions_to_the_group_of_its_di
         for name in other shared; do $DFS cp $C/s/d/f $C/$name/f; $DFS sync $C/s $C/$name/s; done
         says 'up to date' $DFS sync $C/s $C/other/s
         has '600 0' $M/other/f; has '600 0' $M/other/s/d/f; has '700 0' $M/other/s/d
-        has '640 0' $M/shared/f; has '640 0' $M/shared/s/d/f; has '750 0' $M/shared/s/d
+        has '640 0' $M/shared/f; has '640 0' $M/shared/s/d/f; has '2750 0' $M/shared/s/d
         $DFS cp $C/s/d/f $C/s/g; has '640 0' $M/s/g"#);
 }
 

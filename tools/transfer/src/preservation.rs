@@ -340,6 +340,11 @@ impl Preservation {
         if source.mode.is_some() {
             self.copy_permissions(source, &mut entry);
         }
+        // A directory without a group takes part in that of a set-group-ID one, as with cp(1).
+        if entry.is_directory && source.owner.is_none() && self.leaves_group_to_cluster(source) {
+            let inherited_bit = current.mode.map_or(0, u32::from) & SET_GROUP_ID;
+            entry.mode = entry.mode.map(|mode| (u32::from(mode) | inherited_bit).into());
+        }
         if self.copies_everything() {
             entry
                 .copy_extended(source, |name| name != ACCESS_ACL && !is_privileged_attribute(name));

@@ -188,6 +188,7 @@ impl DiskFile for Faulty<dyn DiskFile> {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Network for Faulty<dyn Network> {
     fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         Ok(self.switch.wrap(self.real.bind(address)?))
@@ -204,6 +205,10 @@ impl Network for Faulty<dyn Network> {
 
     fn route_mtu(&self, address: SocketAddr) -> Option<usize> {
         self.real.route_mtu(address)
+    }
+
+    fn has_unix_sockets(&self) -> bool {
+        self.real.has_unix_sockets()
     }
 
     fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {

@@ -43,7 +43,7 @@ fn large_reads_from_a_local_node_bypass_the_network() {
     assert!(cluster.get("large") == content);
 
     let reads = "dfs_requests_total{service=\"chunks\",method=\"read_local\",outcome=\"done\"}";
-    wait_until("a read is counted", || sample(&metrics(&storage), reads).is_some());
+    wait_until("a read is counted", || sample(&metrics(&storage), reads) > Some(0.0));
     let sent_bytes = value(&metrics(&storage), "dfs_network_bytes_total{direction=\"sent\"}");
     assert!(sent_bytes < 1_000_000.0, "{sent_bytes}");
 }

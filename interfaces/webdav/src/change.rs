@@ -4,7 +4,8 @@ use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::request::{Method, Request};
 use dfs_client::{
-    ClientError, FileName, NameBytes, OperationId, ParentCheck, Replace, RestoreScope, Tree,
+    ClientError, ErrorKind, FileName, FileTarget, InodeId, NameBytes, OperationId, ParentCheck,
+    Replace, RestoreScope, Tree,
 };
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{BucketRefusal, DirectoryInfo, IfNotEmpty, ListEntry, MoveName};
@@ -147,7 +148,8 @@ async fn copy(
     to: &FileName,
     replaces: bool,
 ) -> Result<(), Failure> {
-    match &*source.info {
+    let group = InheritedGroup::at(tree, to).await?;
+    match &group.narrow((*source.info).clone()) {
         ListEntry::File(file) => {
             let replace = if replaces { Replace::Any } else { Replace::Never };
             tree.copy_revision(file, ParentCheck::Exists.path(to.clone()), replace).await?;
@@ -155,9 +157,43 @@ async fn copy(
         ListEntry::Directory(directory) if request.header("depth") == Some("0") => {
             copy_directory(tree, directory, to.clone()).await?;
         }
-        ListEntry::Directory(directory) => copy_tree(tree, directory, to).await?,
+        ListEntry::Directory(directory) => copy_tree(tree, directory, to, group).await?,
     }
     Ok(())
+}
+
+/// Whether the copy of an entry without an owner may get a group that nobody has chosen for it.
+#[derive(Clone, Copy)]
+struct InheritedGroup(bool);
+
+impl InheritedGroup {
+    const SET_GROUP_ID: u32 = 0o2000;
+    const GROUP_BITS: u32 = 0o070;
+
+    /// Looks at the directory of `name`. One that the user cannot see may have any group.
+    async fn at(tree: &Tree, name: &FileName) -> Result<InheritedGroup, ClientError> {
+        let parent = name.parent().map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from);
+        let attributes = match tree.find(parent).await {
+            Ok(Some(directory)) => directory.attributes(),
+            Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+            _ => return Ok(InheritedGroup(true)),
+        };
+        let is_shared = attributes.mode.map_or(0, u32::from) & Self::SET_GROUP_ID != 0;
+        Ok(InheritedGroup(attributes.owner.is_some() && !is_shared))
+    }
+
+    /// Gives that group no more than others.
+    fn narrow(self, mut entry: ListEntry) -> ListEntry {
+        let attributes = match &mut entry {
+            ListEntry::File(file) => &mut file.attributes,
+            ListEntry::Directory(directory) => &mut directory.attributes,
+        };
+        if self.0 && attributes.owner.is_none() {
+            let limit = |mode: u32| mode & (!Self::GROUP_BITS | mode << 3);
+            attributes.mode = attributes.mode.map(|mode| limit(mode.into()).into());
+        }
+        entry
+    }
 }
 
 async fn copy_directory(
@@ -169,7 +205,12 @@ async fn copy_directory(
     tree.set_facts(&copy, source.attributes, &source.extended).await.map(drop)
 }
 
-async fn copy_tree(tree: &Tree, source: &DirectoryInfo, to: &FileName) -> Result<(), Failure> {
+async fn copy_tree(
+    tree: &Tree,
+    source: &DirectoryInfo,
+    to: &FileName,
+    group: InheritedGroup,
+) -> Result<(), Failure> {
     check_listable(tree, &source.name).await?;
     copy_directory(tree, source, to.clone()).await?;
 
@@ -180,7 +221,7 @@ async fn copy_tree(tree: &Tree, source: &DirectoryInfo, to: &FileName) -> Result
     let mut copies = FuturesUnordered::new();
     while let Some(entry) = listing.next_entry().await? {
         let is_large = matches!(&entry, ListEntry::File(file) if file.size >= LARGE_FILE_BYTES);
-        match entry {
+        match group.narrow(entry) {
             ListEntry::Directory(directory) if directory.name == source.name => {}
             ListEntry::Directory(directory) => {
                 copy_directory(tree, &directory, renamed(&directory.name)?).await?;

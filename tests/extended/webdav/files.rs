@@ -58,6 +58,34 @@ fn a_put_keeps_the_files_properties_in_one_change_and_a_copy_replaces_them() {
 }
 
 #[test]
+fn a_copy_of_a_file_without_an_owner_gives_no_permissions_to_an_inherited_group() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let (s3, drive) = new_drive("dav-group");
+    let scratch = s3.cluster.scratch();
+    let file = scratch.path().join("f");
+    std::fs::write(&file, "text").unwrap();
+    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
+    s3.cluster.upload(&file, "home/dav-group/d/f").succeeds();
+    let local = scratch.path().join("owned");
+    std::fs::create_dir(&local).unwrap();
+    s3.cluster
+        .run(&["sync", "--archive", local.to_str().unwrap(), "dfs:home/dav-group/owned"])
+        .succeeds();
+
+    for (from, to) in [("d/f", "d/g"), ("d/f", "owned/f"), ("d", "owned/d")] {
+        expect(201, drive.transfer("COPY", from, to).send());
+    }
+    for (number, (name, mode)) in
+        [("d/g", 0o640), ("owned/f", 0o600), ("owned/d/f", 0o600)].into_iter().enumerate()
+    {
+        let copy = scratch.path().join(number.to_string());
+        s3.cluster.download(&format!("home/dav-group/{name}"), &copy).succeeds();
+        assert_eq!(copy.metadata().unwrap().permissions().mode() & 0o777, mode, "{name}");
+    }
+}
+
+#[test]
 fn a_folder_is_replaced_only_by_a_source_that_has_arrived() {
     let (s3, drive) = new_drive("dav-replace");
     let run = |line: &str| s3.cluster.run(&Vec::from_iter(line.split(' '))).succeeds();

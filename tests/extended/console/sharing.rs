@@ -102,7 +102,7 @@ fn a_link_gives_no_file_that_a_mount_is_still_writing() {
     let mut writer = std::fs::File::create(mounted.path("plan.txt")).unwrap();
     wait_until("the file is emptied", || file.get("download").text() != TEXT);
     file.assert_ended(503, "still being written");
-    assert!(!folder.get("download").succeeds().text().contains("plan.txt"));
+    assert!(!folder.get("").succeeds().text().contains("plan.txt"));
 
     writer.write_all(b"whole").unwrap();
     drop(writer);

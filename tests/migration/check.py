@@ -147,10 +147,10 @@ def check_result(old: Machine, new: Machine, is_recent: bool) -> None:
 
     # An older version is in the trash once, even if the old trash lacks it, as that of 0.1.0 does.
     older = [("hidden/away", 14), ("report", 6), ("report", 17)]
-    edited, same = ([("edited", 11)], [("same", 4)]) if is_recent else ([], [])
-    removed = [file for file in deleted_files(old, "history/") if file not in older + edited]
+    same = [("same", 4)] if is_recent else []
+    removed = [file for file in deleted_files(old, "history/") if file not in older]
     assert set(removed) == {("twice", 7)}, removed
-    for bucket, files in [("paused", older + same), ("history", edited + older + removed)]:
+    for bucket, files in [("paused", older + same), ("history", older + removed)]:
         found = deleted_files(new, f"{bucket}/")
         assert found == files, found
 

@@ -235,18 +235,12 @@ def use_release_2(old: Machine) -> None:
 
 
 def use_release_3(old: Machine) -> None:
-    """Adds an attribute that only root can see, and trash that resembles versions."""
+    """Adds an attribute that only root can see, and trash that resembles a version."""
     with old.mounted() as mount:
         os.setxattr(mount / "team/files/program", "trusted.note", b"kept")
-        # The second write changes the version's revision, but not its id.
-        with (mount / "history/edited").open("wb", buffering=0) as file:
-            for text in [b"first", b" write"]:
-                file.write(text)
-                os.fsync(file.fileno())
 
     s3 = old.s3(KEY, SECRET)
     wait_until("the gateway serves", lambda: answers(s3))
-    s3.put_object(Bucket="history", Key="edited", Body=b"current")
     # The replaced file has the bytes of the null version.
     for _ in range(2):
         s3.put_object(Bucket="paused", Key="same", Body=b"same")

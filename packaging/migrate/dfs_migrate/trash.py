@@ -81,7 +81,7 @@ def rescue(sides: Sides, older_versions: Callable[[str], Counter[str]]) -> None:
     """Saves the old cluster's trash, and records it in the order of deletion.
 
     The trash also lists a bucket's older versions, and their import lists them again. Only their
-    bytes identify them: a revision changes with each write, but a version's id does not.
+    bytes identify them: the null version has no id, and a sparse file's id may not be its revision.
     """
     note("saving the files in the trash")
     open_scratch(sides, sides.old)

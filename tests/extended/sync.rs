@@ -143,9 +143,8 @@ fn downloading_and_restoring_a_tree_needs_no_lookup_for_each_file() {
         metrics::requests(&address, label) - before
     };
 
-    // Downloads that wait long for a shared request send their own.
     let count = requests_of("download -r tree --out copy", "\"locate_");
-    assert!(count < FILES / 2, "download: {count}");
+    assert!(count < FILES / 16, "download: {count}");
     assert_eq!(user.tree("copy"), user.tree("source"));
 
     user.run("rm -r --yes tree/top").succeeds();

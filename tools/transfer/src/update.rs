@@ -32,6 +32,7 @@ use dfs_core::wire::metadata::{FileInfo, FileTarget, FileType, ListEntry};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::sync::Mutex;
 
 /// Maximum number of [`DeferredFile`]s. Further files need `--overwrite`.
 const DEFERRED_FILES_MAX: usize = 256 * 1024;
@@ -49,6 +50,8 @@ pub struct FileUpdates<'a> {
     /// By source file and stored inode.
     deferred_files: RefCell<BTreeMap<(FileIdentity, InodeId), DeferredFile>>,
     locations: Arc<ReadCache>,
+    /// Makes files wait for a shared request. They would otherwise soon ask a slow leader again.
+    locating: Mutex<()>,
     /// The local directories with downloaded files whose names are not durable yet.
     pub unsynced_directories: RefCell<BTreeSet<NameBytes>>,
 }
@@ -124,6 +127,7 @@ impl<'a> FileUpdates<'a> {
             implicit_directories: ImplicitDirectories::default(),
             deferred_files: RefCell::default(),
             locations: ReadCache::new(0, LOCATION_BYTES_MAX),
+            locating: Mutex::default(),
             unsynced_directories: RefCell::default(),
         }
     }
@@ -141,6 +145,7 @@ impl<'a> FileUpdates<'a> {
             return Ok(());
         }
 
+        let _guard = self.locating.lock().await;
         let siblings = || -> Vec<FileInfo> {
             let steps = later_steps.iter().take(LOCATE_BLOBS_MAX).filter(|step| is_copy(step));
             steps.map(|step| stored(&step.source).clone()).collect()

@@ -59,6 +59,7 @@ pub mod token;
 pub(crate) mod upgrade;
 pub(crate) mod upload;
 pub(crate) mod user;
+mod webdav;
 
 pub use access::*;
 pub use access_key::*;
@@ -108,3 +109,4 @@ pub use temporary_key::*;
 pub use upgrade::*;
 pub use upload::*;
 pub use user::*;
+pub use webdav::*;

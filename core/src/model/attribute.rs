@@ -9,8 +9,6 @@ use std::collections::BTreeMap;
 
 /// The extended attribute that holds a program's capabilities. See capabilities(7).
 pub const CAPABILITY_ATTRIBUTE: &str = "security.capability";
-/// The extended attribute that holds the properties that WebDAV clients have set.
-pub const WEBDAV_ATTRIBUTE: &str = "user.webdav.properties";
 
 /// Returns true for the attributes in which the CSI driver records a volume's identity and size.
 #[must_use]

@@ -1,6 +1,4 @@
-//! Stores the properties that clients set (RFC 4918, section 4) in one extended attribute.
-//!
-//! It has one XML document for each property, and a NUL between them.
+//! Reads and changes the properties that clients set.
 
 use crate::entry::Entry;
 use crate::failure::Failure;
@@ -8,18 +6,18 @@ use crate::request::is_modest;
 use axum::http::StatusCode;
 use dav_server::fs::DavProp;
 use dfs_client::Tree;
-use dfs_core::model::WEBDAV_ATTRIBUTE;
+use dfs_core::model::{WEBDAV_ATTRIBUTE, WebdavProperties};
 use dfs_core::wire::metadata::ExtendedChange;
 use xmltree::Element;
 
 /// Returns an entry's properties. A mount can write anything there, which is then skipped.
 pub fn read(entry: &Entry) -> Vec<DavProp> {
-    let value = entry.info.extended().0.get(WEBDAV_ATTRIBUTE).filter(|value| is_modest(value));
-    let parse = |xml: &[u8]| {
-        let Element { name, prefix, namespace, .. } = Element::parse(xml).ok()?;
-        Some(DavProp { name, prefix, namespace, xml: Some(xml.to_vec()) })
+    let parse = |xml: Vec<u8>| {
+        let Element { name, prefix, namespace, .. } = Element::parse(&xml[..]).ok()?;
+        Some(DavProp { name, prefix, namespace, xml: Some(xml) })
     };
-    value.into_iter().flat_map(|value| value.split(|byte| *byte == 0)).filter_map(parse).collect()
+    let documents = WebdavProperties::of(entry.info.extended()).0.into_values();
+    documents.filter(|xml| is_modest(xml)).filter_map(parse).collect()
 }
 
 /// Sets the properties that are marked with true, and removes the others, in one change.
@@ -28,18 +26,20 @@ pub async fn patch(
     entry: &Entry,
     patch: Vec<(bool, DavProp)>,
 ) -> Result<Vec<(StatusCode, DavProp)>, Failure> {
-    let mut properties = read(entry);
-    for (is_set, new) in &patch {
-        properties.retain(|old| (&old.name, &old.namespace) != (&new.name, &new.namespace));
-        properties.extend(is_set.then(|| new.clone()));
+    let mut changes = WebdavProperties::default();
+    for (is_set, DavProp { name, namespace, xml, .. }) in &patch {
+        let name = format!("{{{}}}{name}", namespace.as_deref().unwrap_or_default());
+        changes.0.insert(name.into_bytes(), xml.clone().filter(|_| *is_set).unwrap_or_default());
     }
 
-    let value = Vec::from_iter(properties.into_iter().filter_map(|property| property.xml)).join(&0);
-    let too_large = Failure::Invalid(StatusCode::INSUFFICIENT_STORAGE, "too many properties");
-    is_modest(&value).ok_or(too_large)?;
+    if let Some(value) = changes.encode() {
+        let expected = WebdavProperties::of(entry.info.extended()).patched(changes);
+        let too_large = Failure::Invalid(StatusCode::INSUFFICIENT_STORAGE, "too many properties");
+        is_modest(&expected.encode().unwrap_or_default()).ok_or(too_large)?;
 
-    let value = (!value.is_empty()).then_some(value);
-    let change = ExtendedChange { name: WEBDAV_ATTRIBUTE.to_owned(), value };
-    tree.set_attributes(entry.path().clone(), Default::default(), Some(change)).await?;
+        // The cluster applies the changes to the properties that the entry has by then.
+        let change = ExtendedChange { name: WEBDAV_ATTRIBUTE.to_owned(), value: Some(value) };
+        tree.set_attributes(entry.path().clone(), Default::default(), Some(change)).await?;
+    }
     Ok(patch.into_iter().map(|(_, new)| (StatusCode::OK, DavProp { xml: None, ..new })).collect())
 }

@@ -8,7 +8,8 @@ use crate::state::Transaction;
 use crate::table::{MetadataError, StateReader};
 use dfs_core::model::refusal::Refusal;
 use dfs_core::model::{
-    FileInfo, FileTarget, Governance, ListEntry, SetAttributes, describes_bytes,
+    FileInfo, FileTarget, Governance, ListEntry, SetAttributes, WEBDAV_ATTRIBUTE, WebdavProperties,
+    describes_bytes,
 };
 use dfs_core::types::id::Revision;
 
@@ -82,8 +83,15 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<ListEntr
 
     let change = request.completed(record.attributes.owner);
     facts::change(&mut record, change);
-    if let Some(change) = &request.extended {
-        facts::change_extended(&mut record, change)?;
+    if let Some(mut change) = request.extended.clone() {
+        // A device sends only the properties that it changes, so that two never undo each other.
+        if tx.request.is_device && change.name == WEBDAV_ATTRIBUTE {
+            change.value = change.value.and_then(|patch| {
+                let stored = WebdavProperties::of(&record.extended);
+                stored.patched(WebdavProperties::decode(&patch)).encode()
+            });
+        }
+        facts::change_extended(&mut record, &change)?;
     }
     if let InodeBody::Directory(state) = &mut record.body {
         // A directory with explicit attributes must not disappear with its last entry.

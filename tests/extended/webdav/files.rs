@@ -58,6 +58,29 @@ fn a_put_keeps_the_files_properties_in_one_change_and_a_copy_replaces_them() {
 }
 
 #[test]
+fn concurrent_changes_of_different_properties_all_last() {
+    let (_s3, drive) = new_drive("dav-patches");
+    let patch = |action: &str, number: usize| {
+        let property = format!("<prop><p{number} xmlns='b'>value {number}</p{number}></prop>");
+        let body = format!(
+            "<propertyupdate xmlns='DAV:'><{action}>{property}</{action}></propertyupdate>"
+        );
+        expect(207, drive.request("PROPPATCH", "a").body(body).send());
+    };
+    expect(201, drive.put("a", "1").send());
+    patch("set", 0);
+
+    std::thread::scope(|scope| {
+        for number in 0..8 {
+            scope.spawn(move || patch(if number == 0 { "remove" } else { "set" }, number));
+        }
+    });
+    let listing = drive.list("a").text();
+    let kept = Vec::from_iter((0..8).filter(|number| listing.contains(&format!("value {number}"))));
+    assert_eq!(kept, [1, 2, 3, 4, 5, 6, 7]);
+}
+
+#[test]
 fn a_copy_of_a_file_without_an_owner_gives_no_permissions_to_an_inherited_group() {
     use std::os::unix::fs::PermissionsExt;
 

@@ -169,7 +169,10 @@ impl Exchange {
             head.headers.insert("depth", depth.into());
         }
         // A server may answer several ranges with the whole file (RFC 9110, section 14.2).
-        if self.request.header("range").is_some_and(|ranges| ranges.contains(',')) {
+        let has_several = self.request.header("range").is_some_and(|ranges| ranges.contains(','));
+        // A date does not prove that a file is unchanged, so only an ETag can resume a download.
+        let is_by_date = self.request.header("if-range").is_some_and(|tag| !tag.contains('"'));
+        if has_several || is_by_date {
             head.headers.remove(header::RANGE);
         }
 

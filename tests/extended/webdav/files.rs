@@ -154,6 +154,11 @@ fn ranges_and_times_are_exact() {
     assert!(expect(206, range("bytes=4000000-4999999")).body == content[4_000_000..5_000_000]);
     assert_eq!(expect(206, range("bytes=-7")).body, content[content.len() - 7..]);
     expect(416, range("bytes=99999999-"));
+
+    for (validator, status) in [("etag", 206), ("last-modified", 200)] {
+        let rest = drive.request("GET", "a").header("range", "bytes=-7");
+        expect(status, rest.header("if-range", whole.header(validator).unwrap()).send());
+    }
 }
 
 #[test]

@@ -21,7 +21,7 @@ use rawzip::extra_fields::ExtraFieldId;
 use rawzip::path::EntryPath;
 use rawzip::time::UtcDateTime;
 use rawzip::{DataDescriptorOutput, Header, ZipArchiveWriter};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Write};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -220,10 +220,22 @@ async fn write(
     output: &Output,
 ) -> Result<(), Failure> {
     let mut archive = ZipArchiveWriter::new(output);
+    let mut ambiguous_paths = BTreeSet::new();
     while let Some((entry, reader)) = entries.next().await? {
-        let path = &entry.text()[prefix_bytes..];
-        index.add(path)?;
-        add(&mut archive, &entry, path, reader, output).await.map_err(|failure| Failure {
+        let path = portable(&entry.text()[prefix_bytes..]);
+        index.add(&path)?;
+
+        // An unpacker would put one of two equal names over the other.
+        if String::from_utf8_lossy(&path).contains(['\u{ff3c}', '\u{ff1a}']) {
+            index.add(&path)?;
+            if !ambiguous_paths.insert(path.clone()) {
+                let name = name_of(&entry);
+                let reason = "would have the same name as another file in the archive; rename it";
+                return Err(Failure::refused(format!("{name} {reason}")));
+            }
+        }
+
+        add(&mut archive, &entry, &path, reader, output).await.map_err(|failure| Failure {
             message: format!("{}: {}", name_of(&entry), failure.message),
             ..failure
         })?;
@@ -251,8 +263,7 @@ async fn add(
     let (id, timestamp) =
         (ExtraFieldId::EXTENDED_TIMESTAMP, [&[1][..], &seconds.to_le_bytes()].concat());
 
-    let path = portable(path);
-    let name = str::from_utf8(&path).map_or(EntryPath::verbatim(&path[..]), EntryPath::conformant);
+    let name = str::from_utf8(path).map_or(EntryPath::verbatim(path), EntryPath::conformant);
     let Some(mut reader) = reader else {
         let mode = DIRECTORY | mode(FileMode::DEFAULT_DIRECTORY);
         let header = archive.new_dir(name).last_modified(time).unix_permissions(mode);

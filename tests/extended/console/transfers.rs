@@ -81,6 +81,12 @@ fn an_archive_of_a_folder_or_a_selection_opens_with_unzip_and_python() {
         check(request, "unzip -Z1 a.zip"),
         "deep/\ndeep/..\u{ff3c}c\u{ff1a}ü\ndeep/film\nrun\n"
     );
+
+    for name in ["zipped/twins/a:b", "zipped/twins/a\u{ff1a}b"] {
+        desk.console.cluster.put(name, b"text");
+    }
+    let refusal = desk.dev.request("GET", "download?name=zipped/twins").send().text();
+    assert!(refusal.contains("the same name as another file"), "{refusal}");
 }
 
 #[test]

@@ -110,14 +110,18 @@ fn is_listed(list: &str, words: &str) -> bool {
     list.split(", ").any(|entry| entry == words)
 }
 
+/// Returns true if a command only shows a value unless it gets an option of its group `change`.
+fn can_only_show(command: &Command) -> bool {
+    command.get_groups().any(|group| group.get_id() == "change")
+}
+
 /// Adds the options to a command and its subcommands. `parent` has the words before its name.
 pub fn with_options(mut command: Command, parent: &str) -> Command {
     let words = format!("{parent}{}", command.get_name());
     let flag = |name| Arg::new(name).long(name).action(ArgAction::SetTrue);
 
     if state_of(&words).is_some() && command.get_arguments().all(|known| known.get_id() != "json") {
-        // A command with the group `change` only shows a value if it gets none of those options.
-        let group = command.get_groups().any(|group| group.get_id() == "change");
+        let group = can_only_show(&command);
         let json = flag("json").help("Print JSON (described in docs/reference/json.md)");
         command = command.arg(if group { json.requires("change") } else { json });
     }
@@ -155,15 +159,17 @@ pub async fn observe<T>(
 
 impl Change {
     /// Returns the change that a command line asks to have reported, if any.
-    pub fn of(mut arguments: &ArgMatches) -> Option<Change> {
+    pub fn of(mut command: &Command, mut arguments: &ArgMatches) -> Option<Change> {
         let mut words = Vec::new();
         while let Some((word, inner)) = arguments.subcommand() {
             words.push(word);
+            command = command.find_subcommand(word)?;
             arguments = inner;
         }
 
         let change = Change { state: state_of(&words.join(" "))?, arguments: arguments.clone() };
-        let only_shows = matches!(arguments.try_contains_id("change"), Ok(false));
+        // Only a debug build of clap tells an unknown group from an absent one, so ask the command.
+        let only_shows = can_only_show(command) && !arguments.contains_id("change");
         (!only_shows && (change.has("json") || change.has("exist-ok"))).then_some(change)
     }
 

@@ -30,10 +30,12 @@ impl CommandLine {
         let verb = arguments.get(1);
         let command = without_short_name(synonyms::with_aliases(CommandLine::command()), verb);
 
-        let matches = help::grouped(command)
-            .try_get_matches_from(&arguments)
+        let mut command = help::grouped(command);
+        let matches = command
+            .try_get_matches_from_mut(&arguments)
             .map_err(|error| with_syntax_tip(without_bad_tips(error), verb))?;
-        Ok(CommandLine { change: Change::of(&matches), ..CommandLine::from_arg_matches(&matches)? })
+        let change = Change::of(&command, &matches);
+        Ok(CommandLine { change, ..CommandLine::from_arg_matches(&matches)? })
     }
 }
 

@@ -224,6 +224,13 @@ impl Identities<'_> {
 
         // The user's own grants are those that no group gives.
         rights.retain(|path, own| groups.iter().all(|(_, shared)| shared.get(path) != Some(own)));
+        // They replace a group that could not be imported, but not for a user who has left it here.
+        if self.export.groups.keys().any(|group| {
+            let is_imported = groups.iter().any(|(one, _)| *one == group);
+            !is_imported && self.is_member(name, group) && !self.may_join(name, group)
+        }) {
+            rights.clear();
+        }
         let mut new_groups = Vec::from_iter(groups.iter().map(|(group, _)| **group));
         new_groups.retain(|group| {
             let is_member = existing.iter().flat_map(|user| &user.groups).any(|own| own == group);
